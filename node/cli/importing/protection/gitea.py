@@ -20,9 +20,7 @@ from node.cli.importing.protection.merge_settings import (
 from node.cli.importing.protection.rule import Allowed, Rule, common, either
 from node.cli.importing.protection.source_rules import (
     ALL_METHODS,
-    DEPLOY_KEYS,
-    PEOPLE,
-    SIGNATURES,
+    Lack,
     Methods,
     SourceRule,
     SourceRules,
@@ -225,11 +223,11 @@ def _for_branches(given: Json, names: GiteaNames) -> SourceRule:
     )
     has_patterns = not found.contexts or found.statuses != set(found.contexts)
     lacks = {
-        PEOPLE: any(each.is_stand_in for each in (pushers, mergers, rewriters, approvers)),
-        DEPLOY_KEYS: names and lists_keys and names.has_writing_keys,
+        Lack.PEOPLE: any(each.is_stand_in for each in (pushers, mergers, rewriters, approvers)),
+        Lack.DEPLOY_KEYS: names and lists_keys and names.has_writing_keys,
         "it requires statuses by a pattern": found.enable_status_check and has_patterns,
         "it waits for all requested reviews": found.block_on_official_review_requests,
-        SIGNATURES: found.require_signed_commits,
+        Lack.SIGNATURES: found.require_signed_commits,
         f"it protects the files {found.protected_file_patterns}": found.protected_file_patterns,
     }
     name = found.rule_name or found.branch_name
@@ -251,7 +249,9 @@ def _for_tags(api: SourceApi, repository: str, names: GiteaNames) -> Iterator[So
             yield SourceRule(name, [], rule, ["its pattern is a regular expression", *unknown])
         else:
             glob = Glob(TAGS + pattern.replace("*", "**"))
-            yield SourceRule(name, [glob], rule, lacking({PEOPLE: pushers.is_stand_in}) + unknown)
+            yield SourceRule(
+                name, [glob], rule, lacking({Lack.PEOPLE: pushers.is_stand_in}) + unknown
+            )
 
 
 def _listed(names: GiteaNames, logins: Names, teams: Names, *, keys: bool = False) -> _Listed:

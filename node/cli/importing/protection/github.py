@@ -29,12 +29,7 @@ from node.cli.importing.protection.merge_settings import (
 )
 from node.cli.importing.protection.rule import Allowed, Rule
 from node.cli.importing.protection.source_rules import (
-    APPS,
-    CONVERSATIONS,
-    LINEAR_HISTORY,
-    ONE_APP,
-    PEOPLE,
-    SIGNATURES,
+    Lack,
     Methods,
     SourceRule,
     SourceRules,
@@ -231,12 +226,14 @@ def _translated(
         push=pushers.names, force=rewriters.names, bypass=exempt.names, skip_review=skippers.names
     )
     lacks = {
-        PEOPLE: any(each.has_strangers for each in (pushers, skippers, rewriters)),
-        APPS: any(each and each.apps for each in (found.restrictions, allowances, force_pushers)),
-        ONE_APP: any((each.app_id or 0) > 0 for each in checks.checks),
-        SIGNATURES: found.required_signatures.enabled,
-        LINEAR_HISTORY: found.required_linear_history.enabled,
-        CONVERSATIONS: found.required_conversation_resolution.enabled,
+        Lack.PEOPLE: any(each.has_strangers for each in (pushers, skippers, rewriters)),
+        Lack.APPS: any(
+            each and each.apps for each in (found.restrictions, allowances, force_pushers)
+        ),
+        Lack.ONE_APP: any((each.app_id or 0) > 0 for each in checks.checks),
+        Lack.SIGNATURES: found.required_signatures.enabled,
+        Lack.LINEAR_HISTORY: found.required_linear_history.enabled,
+        Lack.CONVERSATIONS: found.required_conversation_resolution.enabled,
     }
     return SourceRule(branch, [BRANCHES + branch], rule, lacking(lacks) + unknown)
 

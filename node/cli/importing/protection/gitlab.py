@@ -22,9 +22,7 @@ from node.cli.importing.protection.merge_settings import (
 )
 from node.cli.importing.protection.rule import Allowed, Rule
 from node.cli.importing.protection.source_rules import (
-    CONVERSATIONS,
-    PEOPLE,
-    SIGNATURES,
+    Lack,
     Methods,
     SourceRule,
     SourceRules,
@@ -79,7 +77,7 @@ class _Settings(MergeSettings, frozen=True):
         return lacking(
             {
                 "it requires a successful pipeline": self.only_allow_merge_if_pipeline_succeeds,
-                CONVERSATIONS: self.only_allow_merge_if_all_discussions_are_resolved,
+                Lack.CONVERSATIONS: self.only_allow_merge_if_all_discussions_are_resolved,
                 f"it has the merge method {method}": method not in (None, "merge", "ff"),
                 f"it has the squash option {squash}": squash not in _SQUASH_OPTIONS,
             }
@@ -183,7 +181,9 @@ def _visible_to_maintainers(
     api: SourceApi, project: str, protected: Sequence[Json], settings: _Settings
 ) -> SourceRules:
     push_rule, unknown = parsed(_optional(api, f"{project}/push_rule"), _PushRule, "push_rule.")
-    found = SourceRules(lacks=lacking({SIGNATURES: push_rule.reject_unsigned_commits}) + unknown)
+    found = SourceRules(
+        lacks=lacking({Lack.SIGNATURES: push_rule.reject_unsigned_commits}) + unknown
+    )
     if protected:
         former = _Approvals(settings.approvals_before_merge or 0, "any_approver")
         approvals = _approval_rules(api, project) or [(former, [])]
@@ -227,7 +227,7 @@ def _for_branches(
     names_approvers = any(each.rule_type != "any_approver" for each in applying)
     unprotecting = [each.role for each in found.unprotect_access_levels]
     lacks = {
-        PEOPLE: names_writers or names_approvers,
+        Lack.PEOPLE: names_writers or names_approvers,
         "its maintainers may not remove it": unprotecting and not any(unprotecting),
     }
     return SourceRule(found.name, [_glob(BRANCHES, found.name)], rule, lacking(lacks) + unknown)
@@ -236,7 +236,7 @@ def _for_branches(
 def _for_tags(given: Json) -> SourceRule:
     found, unknown = parsed(given, _Protected)
     rule = Rule(push=_allowed(found.create_access_levels))
-    lacks = lacking({PEOPLE: _names_people(found.create_access_levels)})
+    lacks = lacking({Lack.PEOPLE: _names_people(found.create_access_levels)})
     return SourceRule(f"{found.name} for tags", [_glob(TAGS, found.name)], rule, lacks + unknown)
 
 

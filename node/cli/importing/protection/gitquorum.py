@@ -8,7 +8,7 @@ from node.cli.client.errors import CommandError
 from node.cli.importing.hosts.api import Response
 from node.cli.importing.protection.fields import Fields, Json, parsed
 from node.cli.importing.protection.rule import Rule
-from node.cli.importing.protection.source_rules import PEOPLE, SourceRule, SourceRules, lacking
+from node.cli.importing.protection.source_rules import Lack, SourceRule, SourceRules, lacking
 from node.records.access.protection.fields import EVERY_WRITER, NAME_LISTS, SETTINGS, TRUSTED
 from node.records.access.records import ROLES
 
@@ -59,7 +59,7 @@ def _translated(shown: Json) -> SourceRule:
     roles = {name: [each for each in fields[name] if each in ROLES] for name in NAME_LISTS}
     narrowed = [name for name in sorted(TRUSTED) if tuple(fields[name]) != EVERY_WRITER]
     lacks = {
-        PEOPLE: any(roles[name] != fields[name] for name in NAME_LISTS),
+        Lack.PEOPLE: any(roles[name] != fields[name] for name in NAME_LISTS),
         f"it chooses its {' and '.join(narrowed)}, and here every writer counts": narrowed,
     }
     # Admins take the place of the people who may push.

@@ -15,17 +15,7 @@ from node.cli.importing.protection.github_names import (
 from node.cli.importing.protection.globs import BRANCHES, TAGS, Glob
 from node.cli.importing.protection.merge_queue import MergeQueue
 from node.cli.importing.protection.rule import Rule
-from node.cli.importing.protection.source_rules import (
-    ALL_METHODS,
-    APPS,
-    CONVERSATIONS,
-    DEPLOY_KEYS,
-    HEAD,
-    ONE_APP,
-    PEOPLE,
-    SourceRule,
-    lacking,
-)
+from node.cli.importing.protection.source_rules import ALL_METHODS, HEAD, Lack, SourceRule, lacking
 
 _HARMLESS_TYPE = "copilot_code_review"
 """It asks for a review, and blocks nothing."""
@@ -189,14 +179,14 @@ def _translated(given: Json, names: GithubNames) -> SourceRule:
     kinds = {each.actor_type for each in actors}
     is_limited = not all(each.is_unlimited for each in actors)
     lacks = {
-        PEOPLE: exempt.has_strangers,
-        APPS: "Integration" in kinds,
-        DEPLOY_KEYS: "DeployKey" in kinds,
+        Lack.PEOPLE: exempt.has_strangers,
+        Lack.APPS: "Integration" in kinds,
+        Lack.DEPLOY_KEYS: "DeployKey" in kinds,
         "it lets some people bypass it only in pull requests": is_limited,
         "it asks chosen teams to review some files": reviews and reviews.required_reviewers,
         "it restricts only the creation of branches": "creation" in rules and not restricts_pushes,
-        ONE_APP: any(each.integration_id for each in checks.required_status_checks),
-        CONVERSATIONS: reviews and reviews.required_review_thread_resolution,
+        Lack.ONE_APP: any(each.integration_id for each in checks.required_status_checks),
+        Lack.CONVERSATIONS: reviews and reviews.required_review_thread_resolution,
         f"it has {', '.join(others)}": others,
     }
     exceptions = [_glob(prefix, each) for each in ref_names.exclude]

@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import StrEnum
 from typing import get_args
 
 import msgspec
@@ -18,13 +19,17 @@ Methods = frozenset[Method]
 HEAD = "HEAD"
 ALL_METHODS = Methods(get_args(Method))
 
-PEOPLE = "it names people, teams or keys of the source"
-SIGNATURES = "it requires signed commits"
-LINEAR_HISTORY = "it requires a linear history"
-CONVERSATIONS = "it requires resolved conversations"
-DEPLOY_KEYS = "it lets deploy keys push, which a rule here cannot name"
-APPS = "it makes an exception for apps, which a rule here cannot name"
-ONE_APP = "it accepts a status only from one app, and here any writer may report it"
+
+class Lack(StrEnum):
+    """The requirements that several hosts have, and that a rule here cannot express."""
+
+    PEOPLE = "it names people, teams or keys of the source"
+    SIGNATURES = "it requires signed commits"
+    LINEAR_HISTORY = "it requires a linear history"
+    CONVERSATIONS = "it requires resolved conversations"
+    DEPLOY_KEYS = "it lets deploy keys push, which a rule here cannot name"
+    APPS = "it makes an exception for apps, which a rule here cannot name"
+    ONE_APP = "it accepts a status only from one app, and here any writer may report it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +110,7 @@ def stand_in(branch: str, reason: str, known: Rule = UNRESTRICTED) -> SourceRule
     return SourceRule(branch, [BRANCHES + branch], rule, [lack], is_stand_in=True)
 
 
-def lacking(requirements: Mapping[str, object]) -> list[str]:
+def lacking[Text: str](requirements: Mapping[Text, object]) -> list[str]:
     """Returns the descriptions of the requirements that are switched on."""
     return [description for description, is_on in requirements.items() if is_on]
 
@@ -130,7 +135,7 @@ def translate(found: SourceRules, refs: Collection[str], head: str | None) -> Tr
             rules[pattern] = rules.get(pattern, UNRESTRICTED) & each.rule
         if each.is_stand_in:
             stand_ins.update(patterns)
-        if PEOPLE in each.lacks and not each.rule.lists:
+        if Lack.PEOPLE in each.lacks and not each.rule.lists:
             unnamed.update(patterns)
 
     for pattern, rule in list(rules.items()):

@@ -8,7 +8,7 @@ from node.cli.importing.hosts.api import SourceApi
 from node.cli.importing.hosts.listing import GITHUB, Host
 from node.cli.importing.people.directory import NOBODY, Directory
 from node.cli.importing.protection import github
-from node.cli.importing.protection.source_rules import APPS, DEPLOY_KEYS, PEOPLE
+from node.cli.importing.protection.source_rules import Lack
 from tests.support.fakes.canned_server import Server, answering
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.fakes.github.people import FakeOrganization
@@ -131,15 +131,15 @@ def test_whoever_may_bypass_a_ruleset_is_exempt_from_all_of_it(actor, exempt):
 @pytest.mark.parametrize(
     ("answers", "lack"),
     [
-        (ruleset(("Team", STRANGER)), PEOPLE),
-        (ruleset(("Team", BOB)), PEOPLE),
-        (ruleset(("EnterpriseOwner", None)), PEOPLE),
+        (ruleset(("Team", STRANGER)), Lack.PEOPLE),
+        (ruleset(("Team", BOB)), Lack.PEOPLE),
+        (ruleset(("EnterpriseOwner", None)), Lack.PEOPLE),
         (
             ruleset(("RepositoryRole", RELEASER)) | {"/orgs/acme/custom-repository-roles": None},
-            PEOPLE,
+            Lack.PEOPLE,
         ),
-        (ruleset(("Integration", BOB)), APPS),
-        (ruleset(("DeployKey", None)), DEPLOY_KEYS),
+        (ruleset(("Integration", BOB)), Lack.APPS),
+        (ruleset(("DeployKey", None)), Lack.DEPLOY_KEYS),
         (ruleset(("Team", OPS), mode="pull_request"), "only in pull requests"),
     ],
 )
@@ -152,4 +152,4 @@ def test_an_exception_that_cannot_be_copied_is_named_and_given_to_nobody(answers
 @pytest.mark.parametrize("answers", [classic(restrictions=LISTED), ruleset(("RepositoryRole", 2))])
 def test_without_imported_people_only_admins_remain(answers):
     rule, lacks = rule_from(answers, NOBODY)
-    assert (rule["push"], lacks) == (["admin"], [PEOPLE])
+    assert (rule["push"], lacks) == (["admin"], [Lack.PEOPLE])
