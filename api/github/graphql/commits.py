@@ -66,7 +66,9 @@ async def _rule(work: Work, source: Json) -> Json | None:
     if not source["branch"]:
         return None
     shown = await checks_of(work, source["path"], source["branch"])
-    return {"requiresStrictStatusChecks": shown["strict"]} if shown["protected"] else None
+    # gh asks for the count when a proposal is checked out, and does without it.
+    rule = {"requiresStrictStatusChecks": shown["strict"], "requiredApprovingReviewCount": None}
+    return rule if shown["protected"] else None
 
 
 async def _described(field: str, work: Work, source: Json, **page: Any) -> Any:

@@ -136,7 +136,9 @@ async def _review_decision(work: Work, source: Json) -> str | None:
 
 
 async def _merged_by(work: Work, source: Json) -> Json | None:
-    return owners.actor((await _judged(work, source))["merged_by"]) if source["merged"] else None
+    """An import may not know who has merged."""
+    merger = (await _judged(work, source))["merged_by"] if source["merged"] else None
+    return owners.actor(merger) if merger else None
 
 
 def _head_owner(work: Work, source: Json) -> Json:

@@ -126,9 +126,9 @@ class PullSearch:
 
     def matches(self, access: AccessState, pull: Pull) -> bool:
         """Leaves out the owner, the repository and the branches, which select the candidates."""
-        involved = (
-            (self.author, [pull.author]),
-            (self.reviewed_by, {each.author for each in pull.all_reviews}),
+        involved = (  # an imported name may have capitals
+            (self.author, [pull.author.lower()]),
+            (self.reviewed_by, {each.author.lower() for each in pull.all_reviews}),
         )
         return (
             pull.state in self.states

@@ -100,6 +100,10 @@ async def check_reads(t, replay):
     assert own["reviewDecision"] == "REVIEW_REQUIRED"
     assert own["mergeStateStatus"] == "BLOCKED"
     assert own["baseRef"] == {"branchProtectionRule": {"requiresStrictStatusChecks": True}}
+    # gh adds this if the present branch is a proposal's.
+    fields = "baseRef {branchProtectionRule {requiredApprovingReviewCount}}"
+    query = f'{{repository(owner: "acme", name: "web") {{pullRequest(number: 1) {{{fields}}}}}}}'
+    assert "errors" not in (await t.bob("POST", "/api/graphql", {"query": query})).json
 
     for_renovate = await data(t.bob, ON_WEB % RENOVATE)
     assert for_renovate["defaultBranchRef"]["target"] == {"oid": await t.tip()}
