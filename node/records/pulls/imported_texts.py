@@ -62,10 +62,10 @@ class TextCopier:
         given = self._given
         self._give_ids()
         for review in given.reviews:
-            if copy := self._copies.get(_key_of(review)):
+            if copy := self._copies.get(key_of(review)):
                 self._take_review(review, copy)
         for comment in given.comments:
-            if copy := self._copies.get(_key_of(comment)):
+            if copy := self._copies.get(key_of(comment)):
                 self._take_comment(comment, copy)
         imported = replace(
             self._imported,
@@ -77,7 +77,7 @@ class TextCopier:
 
     def _give_ids(self) -> None:
         """A conversation is shown in the order of the IDs."""
-        for key in map(_key_of, self._given.texts):
+        for key in map(key_of, self._given.texts):
             if key in self._copies:
                 continue
             if len(self._copies) < COPIES_MAX:
@@ -167,5 +167,5 @@ class TextCopier:
             self._edited.set_resolution(thread, resolution)
 
 
-def _key_of(text: SourceReview | SourceComment) -> str:
+def key_of(text: SourceReview | SourceComment) -> str:
     return f"r{text.key}" if isinstance(text, SourceReview) else f"c{text.key}"

@@ -25,7 +25,7 @@ from node.records.pulls import people
 from node.records.pulls.destinations import ToTopic, check_topic
 from node.records.pulls.edits import Edited, joined, with_base
 from node.records.pulls.former_names import former_login, is_former, remapped
-from node.records.pulls.imported_texts import TextCopier
+from node.records.pulls.imported_texts import TextCopier, key_of
 from node.records.pulls.records import (
     OPEN_MAX,
     Counter,
@@ -122,7 +122,7 @@ class Importer:
     def convert(self, given: SourcePull, before: Pull | None) -> Converted:
         """``before`` is the record that has the number now. The caller keeps ``opened`` current,
         and leaves ``before`` out of it."""
-        if before and not (before.imported and before.imported.source == self.source):
+        if before and not self._is_copy(before, given):
             return refused(given.number, "number-taken")
         if before and before.imported and before.imported.version == given.version:
             return Converted(Result(given.number, "unchanged"))
@@ -134,6 +134,16 @@ class Importer:
         differences = tuple(dict.fromkeys(conversion.differences))
         result = Result(given.number, "updated" if before else "created", differences)
         return Converted(result, edited)
+
+    def _is_copy(self, pull: Pull, given: SourcePull) -> bool:
+        """A source may have moved to another address, and a new repository may have taken its
+        address. A migration to another host keeps the dates too, but gives the texts new keys."""
+        imported = pull.imported
+        if not imported or pull.created_ms != min(given.created_ms, imported.at_ms):
+            return False
+        keys = {each.key for each in imported.copies}
+        shares_keys = not keys or not keys.isdisjoint(map(key_of, given.texts))
+        return imported.source == self.source or shares_keys
 
     def _why_invalid(self, given: SourcePull) -> str:
         forks = [given.fork, *(each.lines.fork for each in given.comments if each.lines)]
@@ -183,9 +193,11 @@ class _Conversion:
         self._take_description()
         self._take_standing()
         self._take_pushers()
+        self._take_importer()
         self._take_texts()
         updated_ms = self._importer.time(self._given.updated_ms)
-        self._edited.change(updated_ms=max(updated_ms, self._edited.pull.updated_ms + 1))
+        # A host does not date every change, and a client that polls sees only whole seconds.
+        self._edited.change(updated_ms=max(updated_ms, self._edited.pull.updated_ms + 1000))
         return self._edited
 
     def _blank(self) -> Pull:
@@ -262,7 +274,7 @@ class _Conversion:
                 self._note("changed-here")
             return
 
-        if pull.is_open and given.state == "open":
+        if given.state != "merged":
             self._edited.pull = with_base(pull, given.base)
         self._edited.change(state=given.state, base=given.base, head=self._head())
         self._take_commits()
@@ -273,10 +285,13 @@ class _Conversion:
 
     def _may_move(self, wanted: Standing) -> bool:
         """History has no note of a base that an import has changed, and the approvals of those who
-        have read the former diff would need one."""
+        have read the former diff would need one. A merged one needs no approvals, so it must stay
+        merged."""
         pull = self._edited.pull
         if Standing.of(pull) != self._imported.standing or _is_taken_over(pull):
             return False
+        if pull.state == "merged":
+            return wanted.state == "merged"
         has_readers = bool(pull.readings or pull.reviews)
         return wanted.base == pull.base or wanted.state == "merged" or not has_readers
 
@@ -316,7 +331,9 @@ class _Conversion:
         else:
             base = importer.tip(given.base) or given.base_commit
         self._edited.change(head_oid=head, base_oid=base or pull.base_oid, size=Size())
-        if pull.branch and head != pull.head_oid:
+        is_newly_merged = pull.state == "merged" and self._imported.standing.state != "merged"
+        is_published = is_newly_merged if pull.proposal else head != pull.head_oid
+        if is_published:
             settings = importer.access.repository(importer.register.repository)
             self._edited.change(visibility=settings.visibility)
 
@@ -357,15 +374,24 @@ class _Conversion:
         authors = (self._given.author, *self._given.pushers[:PUSHERS_MAX])
         others = (each for each in map(importer.login_of, authors) if each != pull.author)
         self._edited.change(pushers=joined(pull.pushers, others))
-        if self._before and Standing.of(pull) == Standing.of(self._before):
+        if pull.proposal:
+            self._edited.change(pushed_oid=pull.head_oid)
+        elif not self._before:
+            self._edited.change(pushed_oid=ZERO_OID)
+            self._remember(first_head=self._given.head_commit)
+
+    def _take_importer(self) -> None:
+        """The author can answer for the change that first arrived, but may not notice that an
+        update has replaced it. So that counts as a push."""
+        login = self._importer.login
+        pull = self._edited.pull
+        before = self._before
+        if pull.state == "merged" or (before and _change_of(pull) == _change_of(before)):
             return
-        self._edited.change(
-            pushed_oid=pull.head_oid if pull.proposal else pull.pushed_oid or ZERO_OID
-        )
-        if Actor.parse(importer.login).is_repository_token:  # its makers answer for a pusher
-            self._edited.change(pushers=joined(self._edited.pull.pushers, [importer.login]))
+        if before or Actor.parse(login).is_repository_token:  # a token's makers answer for a pusher
+            self._edited.change(pushers=joined(pull.pushers, [login]))
         else:
-            self._remember(importers=joined(pull.importers, [importer.login]))
+            self._remember(importers=(login,))
 
     def _take_texts(self) -> None:
         importer = self._importer
@@ -376,6 +402,10 @@ class _Conversion:
         if self._given.is_cut or copier.is_cut:
             self._note("cut")
             self._remember(is_cut=True)
+
+
+def _change_of(pull: Pull) -> tuple[str, Oid | None]:
+    return pull.base, Standing.of(pull).proposed
 
 
 def _is_taken_over(pull: Pull) -> bool:

@@ -416,6 +416,8 @@ class Imported(_Record, frozen=True):
     importers: tuple[str, ...] = ()
     """They could have made the change up, so they cannot approve it until its author has asked for
     a review here."""
+    first_head: Oid | None = None
+    """Where the source had the branch when the pull request arrived."""
     merge_commit: Oid | None = None
     merged_by: str = ""
     reviews: tuple[Review, ...] = ()

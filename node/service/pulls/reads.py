@@ -293,7 +293,8 @@ class PullReader:
             self._access.state, pull.author, found.pushers
         )
         pushers = dict(found.pushers)
-        if pull.pushed_oid == ZERO_OID:  # the branch has come with the pull request
+        if pull.imported and pull.imported.first_head == pull.head_oid:
+            is_known = True  # the import has named the pushers of this commit
             for login in pull.importers:
                 if login in pushers and pushers[login].is_imported:
                     del pushers[login]

@@ -77,6 +77,8 @@ async def test_the_commits_survive_a_sweep_and_a_restore_and_are_no_evidence(tmp
             old.pull(3, state="merged", has_branch=True, comments=(on_line(1),)),
             source_pull(4, None, "1" * 40, state="merged", merge_commit="2" * 40),
         ]
+        pulls.append(old.pull(7, has_branch=True, author=GONE))
+        assert await old.push("refs/heads/topic-7", "imported-refs", by=t.ada) == ""
         pulls[2] = replace(pulls[2], merge_commit=old.main, reviews=(review(2),))
         await old.send(*pulls, secret, source_pull(6, None, None, state="closed"))
         await shell.run(f"repo sweep {WEB} --yes")
@@ -94,6 +96,8 @@ async def test_the_commits_survive_a_sweep_and_a_restore_and_are_no_evidence(tmp
         report = await shell.run(f"repo reviews {WEB} main --csv", code=1)
         assert "Change" not in report.out
         old.t = restored
-        assert await old.send(*pulls) == ["unchanged"] * 4
+        assert await old.send(*pulls) == ["unchanged"] * 5
+        await restored.review(7)
+        assert (await restored.bob.get("pulls/7"))["review_decision"] == "approved"
         await restored.review(1)
         await restored.at(A, "dave")("PUT", "pulls/1/merge", {})

@@ -208,6 +208,61 @@ async def test_the_importer_can_approve_once_the_author_has_asked_for_a_review(t
     assert await decision() == "review_required"
 
 
+@pytest.mark.parametrize("has_branch", [False, True])
+async def test_the_author_s_request_for_a_review_does_not_cover_an_earlier_update(
+    t, old, has_branch
+):
+    pull = old.pull(1, has_branch=has_branch)
+    for each in (pull, changed(pull, head_commit=old.commit(content="swapped\n"))):
+        if has_branch:
+            tips = {"topic-1": each.head_commit}
+            known = await old.clone.branches(t.ada)
+            assert await old.clone.push(t.ada, tips, known, options=["imported-refs"]) == ""
+        await old.send(each)
+    await t.bob("POST", "pulls/1/requested_reviewers", {"reviewers": ["carol"]})
+    await t.review(1, by=t.ada)
+    assert "ada has pushed to" in await t.refusal(1)
+
+
+async def test_a_base_that_changes_while_it_is_closed_needs_the_author_s_consent(t, old):
+    hidden = old.commit("hidden", onto=old.main)
+    assert await old.push("refs/heads/lower", by=t.ada) == ""
+    pull = source_pull(1, hidden, old.commit(), base="lower")
+    closed = changed(pull, state="closed", base="main")
+    for each in (pull, closed, changed(closed, state="open")):
+        await old.send(each)
+    await t.review(1, commit_id=pull.head_commit)
+    refusal = await t.ada("PUT", "pulls/1/merge", {}, 405)
+    assert "base was changed without bob" in refusal.json["message"]
+
+
+async def test_a_merged_one_stays_merged(t, old):
+    """It could otherwise get a new base, although somebody has read its former diff."""
+    pull = old.pull(1, state="merged")
+    await old.send(pull)
+    assert await old.send(changed(pull, state="open")) == ["updated changed-here"]
+    assert (await t.bob.get("pulls/1"))["merged"]
+
+
+async def test_guests_see_the_commits_of_a_merged_proposal(t, old):
+    await t.site.edit({WEB: {"public": True}})
+    pull = replace(await squashed(t, old, 1), has_branch=False)
+    await old.send(changed(pull, state="open"))
+    await old.send(pull)
+    shown = await Api(t.site).get("pulls/1/commits")
+    assert [each["sha"] for each in shown] == [pull.head_commit]
+
+
+async def test_an_imported_approval_is_not_shown_as_the_reason_for_a_merge_here(t, old):
+    pull = old.pull(1)
+    await old.send(pull)
+    await t.review(1)
+    await t.dave("PUT", "pulls/1/merge", {})
+    await old.send(changed(pull, reviews=(review(1, author=DAVE),)))
+    page = await (await browser(t, "rita")).reads(f"/{WEB}/pull/1")
+    assert "dave approved (did not count)" in page
+
+
 async def test_a_later_account_inherits_nothing_from_a_former_name(t, old):
     said = comment(1, "Ask @zoe", GONE), on_line(2, author=GONE)
     assert await old.send(old.pull(1, author=GONE, body="@zoe", comments=said)) == ["created"]
@@ -219,6 +274,7 @@ async def test_a_later_account_inherits_nothing_from_a_former_name(t, old):
     await t.bob("POST", "pulls/1/comments/1000002/replies", {"body": "So?"})
     assert "Change 1" not in await (await browser(t, "zoe")).reads("/-/pulls")
     assert (await zoe.get("pulls/search?q=author:zoe"))["items"] == []
+    assert len((await zoe.get("pulls/search?q=author:Zoe%5Bimported%5D"))["items"]) == 1
     assert (await (await browser(t, "rita")).get(f"/{WEB}/pull/names?pull=1&q=")).json == ["bob"]
 
     await t.review(1)
@@ -267,6 +323,20 @@ async def test_an_update_brings_what_is_new_and_keeps_what_was_done_here(t, old)
     assert await texts(t, "issues/1/comments") == []
 
 
+async def test_an_update_recognizes_a_pull_request_by_more_than_its_source_s_address(t, old):
+    pull = old.pull(1, comments=(comment(1),))
+    await old.send(pull)
+    first = await t.bob.get("pulls/1")
+    recreated = changed(pull, created_ms=THEN_MS + 1000)
+    assert await old.send(recreated) == ["refused number-taken"]
+    migrated = changed(pull, comments=(comment(2),))
+    assert await old.send(migrated, source="other") == ["refused number-taken"]
+    moved = changed(pull, comments=(comment(1, "Edited"),))
+    assert await old.send(moved, source="other") == ["updated"]
+    assert await texts(t, "issues/1/comments") == [("carol", "Edited")]
+    assert (await t.bob.get("pulls/1"))["updated_at"] > first["updated_at"]
+
+
 async def test_an_update_cannot_start_a_merge_that_somebody_has_asked_for(t, old):
     pull = old.pull(1)
     await old.send(pull)
@@ -307,7 +377,6 @@ async def test_each_flaw_holds_up_only_its_pull_request(t, old, monkeypatch):
         "refused invalid",
         "refused invalid",
     ]
-    assert await old.send(pulls[7], source="other") == ["refused number-taken"]
     listed = await t.bob("GET", "pulls?state=all&per_page=3&page=2")
     assert [each["number"] for each in listed.json] == [6, 5, 4]
     assert 'page=3>; rel="last"' in listed.headers["link"]
@@ -328,6 +397,9 @@ async def test_each_flaw_holds_up_only_its_pull_request(t, old, monkeypatch):
     await t.bob("PATCH", "pulls/9", {"state": "open"})
     await Api(t.site)("GET", f"commits/{pulls[4].head_commit}", status=422)
     await t.bob("GET", "commits/refs/pull/4/head", status=422)
+    query = '{repository(owner: "acme", name: "web") {pullRequest(number: 4) {mergedBy {login}}}}'
+    answer = await t.bob("POST", "/api/graphql", {"query": query})
+    assert answer.json == {"data": {"repository": {"pullRequest": {"mergedBy": None}}}}
 
     monkeypatch.setattr(service_imports, "INDEXED_MAX", 3)
     closed = (old.pull(number, state="closed") for number in (12, 40))
