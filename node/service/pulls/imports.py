@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from node.common.ports.errors import EditRefused
+from node.common.ports.errors import Busy, EditRefused
 from node.protocol.features import Feature
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.proposal_refs import PULL_REF_PREFIX, pull_ref
@@ -71,7 +71,7 @@ class PullImports:
         page = found[:VERSIONS_PER_PAGE]
         counter = await store.counter(register)
         following = page[-1][0] if len(found) > len(page) else None
-        return Versions(dict(page), counter.source, counter.cursor, following)
+        return Versions(dict(page), counter.source, counter.cursor, following, counter.removed)
 
     async def store(
         self, caller: Caller, batch: Batch, pack: AsyncIterator[bytes]
@@ -83,13 +83,15 @@ class PullImports:
 
         register = await self.reads.read(caller.name, Consistency.LINEARIZABLE)
         commands = await asyncio.to_thread(_commands, batch.pulls, register)
+        removed = (await self.reader.store.counter(register)).removed
         output = HookOutput()
         request = PushRequest(caller.name, commands, pack, say=output.add)
         with output.explaining():
             if not commands:
-                return await self._write(caller, batch, None)
+                return await self._write(caller, batch, None, removed)
             async with self.pushes.receive_import(request, caller.by) as received:
-                return await self._write(caller, batch, received)
+                await _require_absent(removed, received)
+                return await self._write(caller, batch, received, removed)
 
     def _check_level(self) -> None:
         feature = Feature.IMPORTED_PULLS
@@ -97,8 +99,10 @@ class PullImports:
             raise EditRefused(refusal)
 
     async def _write(
-        self, caller: Caller, batch: Batch, received: Received | None
+        self, caller: Caller, batch: Batch, received: Received | None, removed: Sequence[Oid]
     ) -> Written[Results]:
+        """``removed`` are the commits that ``received`` is known to lack."""
+
         async def once(attempt: Attempt) -> Written[Results] | None:
             register = attempt.register
             store = self.reader.store
@@ -115,6 +119,8 @@ class PullImports:
             results, records = await asyncio.to_thread(_convert, importer, batch, stored, sizes)
 
             present = counter = await store.counter(register)
+            if counter.removed != removed:
+                raise Busy("a sweep has just removed a commit: try again")
             if records:
                 created = [each.edited.pull.number for each in records if not each.before]
                 counter = with_numbers(counter, created)
@@ -143,6 +149,14 @@ class PullImports:
         entries = await store.entries(register, refs)
         found = [each for each in entries if each.summary.number in numbers]
         return {each.pull.number: each for each in await store.load(register, found)}, sizes
+
+
+async def _require_absent(removed: Sequence[Oid], received: Received) -> None:
+    for commit in removed if received.commits else ():
+        if await received.quarantine.containing(commit, received.commits):
+            raise EditRefused(
+                f"a sweep has removed {commit}: remove it at the source and from all refs here"
+            )
 
 
 def _commands(pulls: Sequence[SourcePull], register: Register) -> list[Command]:

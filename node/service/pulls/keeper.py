@@ -8,17 +8,21 @@ module makes the writes that no person asks for:
     before a garbage collection     each record takes the commits that it names, and that still
                                     exist. Records from before level 9 have none
     before ``repo sweep --now``     records release their replaced heads, and the commits that
-                                    contain those that the admin has named, or copies of them
+                                    contain those that the admin has named, or copies of them.
+                                    The counter remembers those, because an import's source may
+                                    still have them
 """
 
 import asyncio
 import random
-from collections.abc import Callable, Collection, Mapping, Sequence, Set
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, Set
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import batched
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from node.cluster.replica.parts import Environment, Storage
 from node.cluster.replica.replicas import Replicas
@@ -37,7 +41,9 @@ from node.service.metadata.store import MetadataStore
 from node.service.pulls.reads import at_tips, head_tip
 from node.service.pulls.store import (
     CLOSED_REFS,
+    COUNTER_REF,
     OPEN_REFS,
+    Prepared,
     PullStore,
     Record,
     StoredPull,
@@ -51,6 +57,8 @@ from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency, Reads
 
 RECORDS_PER_WRITE = 128
+REMOVED_MAX = 1000
+"""How many removed commits a repository remembers."""
 _HEADS = "refs/heads/"
 _INDEXES = (*OPEN_REFS, *CLOSED_REFS)
 
@@ -65,6 +73,8 @@ class Plan:
     found: Collection[Oid] = ()
     """The commits that exist, although the records that name them do not keep them."""
     released: Collection[Oid] = ()
+    barred: Sequence[Oid] = ()
+    """The commits that imports must leave out from now on, along with their descendants."""
     outdated: dict[RefName, list[int]] = field(default_factory=dict)
     """The numbers of the records that must be written, by their index."""
     roots: set[Oid] = field(default_factory=set)
@@ -149,19 +159,23 @@ class CommitKeeper:
         named: set[Oid] = set()
         unkept: set[Oid] = set()
         merges: list[_Merge] = []
+        has_imports = False
         for ref in indexes:
             for stored in await self._records(register, ref):
                 pull = at_tips(register, stored.pull)
                 commits = named_commits(pull)
                 named |= commits
                 unkept |= commits.difference(stored.kept)
+                has_imports |= pull.imported is not None
                 if pull.landed:
                     merges.append(_Merge(pull.base_oid, pull.head_oid, pull.landed))
+        origins, released = await self._released(register, removed, named, merges)
         plan = Plan(
             register.marked,
             keeps_replaced=not now,
             found=await self._found(register, unkept),
-            released=await self._released(register, removed, named, merges),
+            released=released,
+            barred=origins if has_imports else (),
         )
 
         for ref in indexes:
@@ -176,6 +190,8 @@ class CommitKeeper:
         return plan
 
     async def carry_out(self, name: RepositoryName, plan: Plan) -> None:
+        if plan.barred:
+            await self._bar(name, plan.barred)
         await self._rewrite(name, plan.outdated, plan.record)
 
     async def _records(self, register: Register, ref: RefName) -> list[StoredPull]:
@@ -197,10 +213,11 @@ class CommitKeeper:
         removed: Sequence[str],
         named: Collection[Oid],
         merges: Sequence[_Merge],
-    ) -> set[Oid]:
-        """Returns the removed commits and their copies, with their descendants in ``named``."""
+    ) -> tuple[list[Oid], set[Oid]]:
+        """Returns the removed commits and their copies, first alone, and then with their
+        descendants in ``named``."""
         if not removed:
-            return set()
+            return [], set()
         refs = {ref: register.refs[ref] for ref in visible(register.refs)}
         tips = {ref: value.peeled or value.oid for ref, value in refs.items()}
         for each, _ in await self.store.entries(register, OPEN_REFS):
@@ -211,10 +228,13 @@ class CommitKeeper:
         async def containing(oid: Oid) -> set[Oid]:
             return {oid} | await self._listed(register, CommitList(candidates, oid))
 
+        origins: list[Oid] = []
         released: set[Oid] = set()
         for prefix in removed:
-            found = await containing(await self._resolved(register, prefix))
+            origin = await self._resolved(register, prefix)
+            found = await containing(origin)
             _require_unreached(prefix, found, tips)
+            origins.append(origin)
             released |= found
 
         examined: set[Oid] = set()
@@ -224,8 +244,9 @@ class CommitKeeper:
                 found = await containing(copy)
                 # The admin has rewritten the refs with the secret, so a copy in a ref is clean.
                 if found.isdisjoint(tips.values()):
+                    origins.append(copy)
                     released |= found
-        return released
+        return origins, released
 
     async def _resolved(self, register: Register, prefix: str) -> Oid:
         found = await self._listed(register, CommitList([prefix]))
@@ -242,38 +263,53 @@ class CommitKeeper:
             output = b"".join([piece async for piece in pieces])
         return set(map(Oid, output.decode().split()))
 
+    async def _bar(self, name: RepositoryName, commits: Sequence[Oid]) -> None:
+        async def prepare(register: Register, now_ms: int) -> Prepared | None:
+            if COUNTER_REF not in register.refs:  # the repository was replaced
+                return None
+            counter = await self.store.counter(register)
+            removed = tuple(dict.fromkeys([*counter.removed, *commits]))[-REMOVED_MAX:]
+            counter = replace(counter, removed=removed)
+            return await self.store.prepare_many(register, now_ms, (), counter)
+
+        with self.turns.writer(name.key) as turns:
+            await self._write(name, turns, COUNTER_REF, prepare)
+
     async def _rewrite(
         self,
         name: RepositoryName,
         outdated: Mapping[RefName, Sequence[int]],
         record: Callable[[Register, StoredPull], Record],
     ) -> None:
+        async def prepare(batch: Sequence[int], register: Register, now_ms: int) -> Prepared | None:
+            entries = [await self.store.entry(register, number) for number in batch]
+            stored = await self.store.load(register, list(filter(None, entries)))
+            records = list(map(partial(record, register), stored))
+            if not records:  # the repository was replaced
+                return None
+            return await self.store.prepare_records(register, now_ms, records)
+
         for ref, numbers in outdated.items():
             for batch in batched(numbers, RECORDS_PER_WRITE, strict=False):
                 with self.turns.writer(name.key) as turns:
-                    await self._write(name, turns, ref, batch, record)
+                    await self._write(name, turns, ref, partial(prepare, batch))
 
     async def _write(
         self,
         name: RepositoryName,
         turns: HeldTurns,
-        index: RefName,
-        numbers: Sequence[int],
-        record: Callable[[Register, StoredPull], Record],
+        ref: RefName,
+        prepare: Callable[[Register, int], Awaitable[Prepared | None]],
     ) -> None:
         """The records keep their times of update, and no webhook hears of the write."""
         gives_up_at = self.env.clock.now() + self.env.config.timing.limit_s
         pause_s = 0.0
         while True:
-            await turns.take_hidden([index])
+            await turns.take_hidden([ref])
             register = await self.reads.read(name, Consistency.LINEARIZABLE)
-            entries = [await self.store.entry(register, number) for number in numbers]
-            stored = await self.store.load(register, list(filter(None, entries)))
-            records = list(map(partial(record, register), stored))
-            if not records:  # the repository was replaced
+            prepared = await prepare(register, self.env.clock.bounds().best_ms)
+            if prepared is None:
                 return
-            now_ms = self.env.clock.bounds().best_ms
-            prepared = await self.store.prepare_records(register, now_ms, records)
             outcome = await self.metadata.submit(
                 name, as_cluster, register, prepared.built, atomic=True
             )

@@ -10,6 +10,7 @@ from tests.support.hooks import Hooks
 from tests.support.imported_pulls import (
     GONE,
     Source,
+    body_of,
     changed,
     comment,
     on_line,
@@ -63,6 +64,21 @@ async def test_an_import_and_its_update_tell_no_hook_and_send_no_mail(tmp_path, 
             "review_requested",
             "created",
         }
+
+
+async def test_a_batch_cannot_bring_back_a_removed_commit(tmp_path, capsys):
+    async with team(tmp_path, **SOON) as t, terminal(t.site, capsys) as shell:
+        old = Source(t)
+        pull = old.pull(1, state="closed")
+        secret = pull.head_commit
+        stacked = source_pull(2, old.main, old.commit(content="later\n", onto=secret))
+        await old.send(pull)
+        await shell.run(f"repo sweep {WEB} --yes --commit {secret}")
+
+        for each in (changed(pull, title="Other"), stacked):
+            await t.ada("POST", "pulls/imported", body_of([each], old.pack([each])), status=422)
+        await t.bob("GET", f"commits/{secret}", status=422)
+        assert await old.send(old.pull(3)) == ["created"]
 
 
 async def test_the_commits_survive_a_sweep_and_a_restore_and_are_no_evidence(tmp_path, capsys):

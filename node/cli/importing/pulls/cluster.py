@@ -1,11 +1,12 @@
 """Reads which pull requests a repository has imported, and sends it more, with their commits."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence, Set
 from contextlib import closing
 from functools import cached_property, partial
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from node.cli.client.errors import CommandError
 from node.cli.client.repeats import Repeats
@@ -39,6 +40,7 @@ class ClusterPulls:
         self._local = LocalRepository(copy)
         self._repository = path_of(repository_name(name))
         self._path = f"/api/v3{self._repository}/pulls/imported"
+        self._removed: Sequence[str] = ()
 
     def versions(self) -> tuple[dict[int, str], int]:
         """Returns the version of each imported pull request, and the cursor for this source."""
@@ -51,17 +53,30 @@ class ClusterPulls:
             body = answer.require(f"the pull requests of {self._name} cannot be read")
             page = msgspec.convert(body, Versions, str_keys=True)
             versions |= page.versions
+            self._removed = page.removed
             after = page.next
         return versions, page.cursor if page.source == self._source else 0
 
     def send(self, pulls: Sequence[SourcePull], *, with_commits: bool = True) -> Sequence[Result]:
-        by_number = sorted(pulls, key=lambda each: each.number)
+        barred = self.barred(_commits_of(pulls))
+        by_number = sorted(
+            (_unquoted(each, barred) for each in pulls), key=lambda each: each.number
+        )
         scratch = self._local.path / "pulls.pack"
         try:
-            pack = self._pack(pulls, scratch) if with_commits else None
+            pack = self._pack(_commits_of(pulls) - barred, scratch) if with_commits else None
             return self._post(Batch(self._source, tuple(by_number)), pack)
         finally:
             scratch.unlink(missing_ok=True)
+
+    def barred(self, commits: Set[str]) -> set[str]:
+        """Returns the commits whose history has one that a sweep has removed from the cluster.
+        Call ``versions`` first."""
+        found = set(self._removed)
+        for removed in self._local.present(self._removed) if self._removed else ():
+            arguments = "rev-list", "--ignore-missing", "--ancestry-path", f"^{removed}", "--stdin"
+            found.update(self._local.lines(*arguments, given=commits))
+        return found.intersection(commits)
 
     def store_cursor(self, cursor: int) -> None:
         self._post(Batch(self._source, cursor=cursor), None)
@@ -76,8 +91,8 @@ class ClusterPulls:
         found = get(self._url, self._repository).require(self._name, Repository)
         return found["limits"]["pack_bytes_max"]
 
-    def _pack(self, pulls: Sequence[SourcePull], scratch: Path) -> Path:
-        commits = self._local.present({oid for pull in pulls for oid in pull.commits})
+    def _pack(self, wanted: Set[str], scratch: Path) -> Path:
+        commits = self._local.present(wanted)
         pack = Splitter(self._local, self.tips, self._pack_bytes_max, scratch).whole(commits)
         if pack is None:
             raise BatchRefused(
@@ -107,6 +122,21 @@ class ClusterPulls:
             connection.request("POST", self._path, headers, _body(line, pack)) as response,
         ):
             return response.answer()
+
+
+def _commits_of(pulls: Iterable[SourcePull]) -> set[str]:
+    return {oid for pull in pulls for oid in pull.commits}
+
+
+def _unquoted(pull: SourcePull, barred: Set[str]) -> SourcePull:
+    """A comment on a line quotes the diff, and with it any secret in that."""
+    comments = (
+        replace(each, lines=replace(each.lines, hunk=""))
+        if each.lines and (each.lines.commit or pull.head_commit) in barred
+        else each
+        for each in pull.comments
+    )
+    return replace(pull, comments=tuple(comments))
 
 
 def _body(line: bytes, pack: Path | None) -> Iterator[bytes]:

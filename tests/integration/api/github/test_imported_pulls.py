@@ -136,7 +136,7 @@ async def test_a_merged_pull_request_keeps_all_that_was_said_and_is_marked(t, ol
     before = await version(t)
     assert await old.send(pull, cursor=7) == ["unchanged"]
     assert await version(t) == before
-    listed = {"versions": {"12": "1"}, "source": "old", "cursor": 7, "next": None}
+    listed = {"versions": {"12": "1"}, "source": "old", "cursor": 7, "next": None, "removed": []}
     assert await t.ada.get("pulls/imported") == listed
 
 

@@ -12,6 +12,7 @@ from node.records.pulls.records import BODY_LENGTH_MAX
 from tests.support.cluster.harness import git
 from tests.support.fakes.gitea_pulls import ADA, BOB, GiteaPulls
 from tests.support.fakes.source_host import migration
+from tests.support.in_process.garbage import SOON
 
 pytestmark = pytest.mark.slow
 
@@ -106,6 +107,32 @@ async def test_a_bad_pull_request_holds_up_only_itself_and_is_tried_again(moving
         assert move.found["web"]["comparison"]["pull_requests"]["differing"] == ["#3"]
         assert await move.run("--update --missing-pulls") == {"web": "unchanged"}
         assert await move.run("--update", code=1) == {"web": "failed"}
+
+
+@pytest.mark.long
+async def test_an_update_leaves_out_a_commit_that_a_sweep_has_removed(moving):
+    async with moving(**SOON) as move:
+        old = GiteaPulls(move)
+        secret = old.add(1)
+        old.review(1, "COMMENT", "This has a password")
+        await move.run()
+        await move.shell.run(f"repo sweep acme/web --yes --commit {secret}")
+
+        tree = f"{secret}^{{tree}}"
+        stacked = old.work.git("commit-tree", "-p", secret, "-mLater", tree).out.strip()
+        clean = old.work.git("commit-tree", "-p", old.main, "-mClean", tree).out.strip()
+        old.work.git("update-ref", "refs/pull/1/head", clean)
+        old.change(1, title="Other", head=old.pulls[1]["head"] | {"sha": clean})
+        old.add(2, head=stacked)
+        old.review(1, "COMMENT", line=1)
+        old.review(2, "COMMENT", line=1)
+        assert await move.run("--update") == {"web": "updated"}
+        assert (await read(move, "pulls/1"))["title"] == "Other"
+        quotes = [(await read(move, f"pulls/{each}/comments"))[0]["diff_hunk"] for each in (1, 2)]
+        assert list(map(bool, quotes)) == [True, False]
+        for commit, status in ((secret, 422), (stacked, 422), (clean, 200)):
+            assert (await move.shell.rest("GET", f"{ROOT}/commits/{commit}")).status == status
+        assert await move.run("--update") == {"web": "unchanged"}
 
 
 @pytest.mark.long
