@@ -136,7 +136,10 @@ async def answer_repeat(
         with suppress(*FAILURES):
             async with aclosing(exchange.body.pieces(bytes_max, "the pack")) as pieces:
                 request, _ = await read_commands(pieces, config.push_commands_bytes_max, share)
-            outcome = await service.writes.repeats.committed(_arrival(exchange, name, by, request))
+            # The client may have been an admin when it first sent the push.
+            for is_import in {False, IMPORTED_REFS_OPTION in request.options}:
+                arrival = _arrival(exchange, name, by, request, is_import=is_import)
+                outcome = outcome or await service.writes.repeats.committed(arrival)
         if outcome is not None:
             band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
             await _answer(exchange, name, request, band, outcome, written_as={})
@@ -266,7 +269,8 @@ async def _push(
     written_as: Mapping[str, str | None] = {}
     is_proposal = is_for_proposal(commands)
     repeats = service.writes.repeats
-    arrival = _arrival(exchange, name, by, request)
+    is_import = await _is_import(service, name, by, request)
+    arrival = _arrival(exchange, name, by, request, is_import=is_import)
     try:
         if request.refusal:
             return _Result(LimitExceeded(request.refusal))
@@ -352,8 +356,23 @@ async def _translated(
     return await asyncio.to_thread(translate, commands, ShownRefs(service.access.state, register))
 
 
+async def _is_import(
+    service: Service, name: RepositoryName, by: Credential, request: CommandList
+) -> bool:
+    """A writer may import refs too, but that counts as an ordinary push."""
+    if IMPORTED_REFS_OPTION not in request.options:
+        return False
+    decision = await service.access.decide(by, Right.ADMIN, name.key)
+    return decision.answer is Ruling.ALLOWED
+
+
 def _arrival(
-    exchange: GitExchange, name: RepositoryName, by: Credential, request: CommandList
+    exchange: GitExchange,
+    name: RepositoryName,
+    by: Credential,
+    request: CommandList,
+    *,
+    is_import: bool,
 ) -> Arrival:
     """The key covers the commands before their translation, which depends on the refs."""
     client = digest_of_client(by)
@@ -362,7 +381,7 @@ def _arrival(
     options = () if is_for_proposal(request.commands) else request.options
     if RESTORED_REFS_OPTION in options:
         key = RESTORED_PUSH_KEY_PREFIX + key
-    elif IMPORTED_REFS_OPTION in options:
+    elif is_import and IMPORTED_REFS_OPTION in options:
         key = IMPORTED_PUSH_KEY_PREFIX + key
     return Arrival(name, request.commands, client, key, exchange.resends)
 

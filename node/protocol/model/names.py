@@ -51,8 +51,8 @@ as new, so only a cluster admin may use the option."""
 RESTORED_PUSH_KEY_PREFIX = "restored "
 """Marks such a push in history. Clients' keys never contain a space."""
 IMPORTED_REFS_OPTION = b"imported-refs"
-"""The push option with which ``gitquorum repo import`` writes refs. It only marks the push, and
-``approvals/pushers.py`` decides when the mark counts."""
+"""The push option with which ``gitquorum repo import`` writes refs. It marks the push of a
+repository's admin, and has no effect on that of anybody else."""
 IMPORTED_PUSH_KEY_PREFIX = "imported "
 RESTORE_HEADER = "X-Gitquorum-Restore"
 """Marks the uploads of ``gitquorum restore``, which may exceed the limits on size. Only a cluster

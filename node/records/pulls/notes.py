@@ -135,7 +135,7 @@ def actors_of(request: Request) -> Sequence[str]:
 
 
 def is_import(request: Request) -> bool:
-    """Whether a push says that it is an import's. Any writer can say so."""
+    """Whether an admin has marked a push as an import's."""
     return (request.key or "").startswith(IMPORTED_PUSH_KEY_PREFIX)
 
 

@@ -66,6 +66,24 @@ async def test_an_import_and_its_update_tell_no_hook_and_send_no_mail(tmp_path, 
         }
 
 
+async def test_only_an_admin_can_mark_a_push_as_an_import(tmp_path):
+    async with team(tmp_path, hook_targets=(TARGET,)) as t:
+        await furnish(t)
+        hooks = Hooks(t.site)
+        await hooks.add("ci")
+        old = Source(t)
+        pull = old.pull(1, has_branch=True)
+        assert await old.push("refs/heads/topic-1", "imported-refs", by=t.ada) == ""
+        await old.send(pull)
+
+        tips = {"topic-1": old.commit("prod/deploy", "1\n")}
+        known = await old.clone.branches(t.ada)
+        assert await old.clone.push(t.bob, tips, known, options=["imported-refs"]) == ""
+        await until(lambda: not t.site.service.pulls.owners._pushed)
+        assert await asked(t, 1)
+        await until(lambda: "synchronize" in dict(hooks.actions("ci")))
+
+
 async def test_a_batch_cannot_bring_back_a_removed_commit(tmp_path, capsys):
     async with team(tmp_path, **SOON) as t, terminal(t.site, capsys) as shell:
         old = Source(t)
