@@ -66,7 +66,12 @@ class Mover:
             raise refuse(found, "nothing was imported")
         present = found.body_as(Repository)["repo_id"] if found.ok else move.name
         if present.lower() != move.name.lower():
-            move.refuse(f"it is a former name of {present}")
+            move.fail(
+                f"it is a former name of {present}; add {move.exclusion} if that is another "
+                "repository, or else restore the name until the last update: "
+                f"gitquorum repo rename {present} {move.name}",
+                "refused",
+            )
             return
 
         rules = SourceRules()

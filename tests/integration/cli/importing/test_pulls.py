@@ -136,6 +136,22 @@ async def test_an_update_leaves_out_a_commit_that_a_sweep_has_removed(moving):
 
 
 @pytest.mark.long
+async def test_the_advice_after_a_rename_here_brings_the_pull_requests(moving):
+    async with moving() as move:
+        old = GiteaPulls(move)
+        old.add(1)
+        await move.run()
+        await move.shell.run("repo rename acme/web acme/site")
+        old.add(2)
+        assert await move.run("--update", code=1) == {"web": "refused"}
+        advice = move.found["web"]["problem"].rpartition(": gitquorum ")[2]
+        assert advice == "repo rename acme/site acme/web"
+        await move.shell.run(advice)
+        assert await move.run("--update") == {"web": "updated"}
+        assert await numbers(move) == [1, 2]
+
+
+@pytest.mark.long
 async def test_a_pull_request_that_is_opened_during_the_import_waits_for_its_branch(moving):
     async with moving() as move:
         old = GiteaPulls(move)
