@@ -326,6 +326,9 @@ class _Import:
             files, reason = self._collect(absent, [each.url for each in redirects])
         if not live and (files or self._local.packed_bytes() > QUICK_BYTES):
             self._mark_incomplete()
+        elif not live and job.public:
+            # A rerun would otherwise take the repository for complete, and leave it private.
+            self._record.write()
 
         sender = Sender(
             self._url,

@@ -1,9 +1,12 @@
 """Tests ``gitquorum repo import --all`` with a real node and a mock API. The source repositories
 are local folders."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from node.cli.importing.hosts.mover import Mover
+from node.cli.importing.repository import _Import
 from node.cli.importing.source import Remote
 from tests.support.fakes.source_host import migration
 
@@ -61,6 +64,19 @@ async def test_nothing_becomes_public_unless_that_is_asked_for(
             for record in (await move.records()).values():
                 assert record.keys().isdisjoint({"public", "internal"})
             assert "repo edit acme/open --public" in "\n".join(move.found["open"]["notes"])
+
+
+async def test_an_import_that_was_killed_after_its_push_still_becomes_public(
+    tmp_path, capsys, monkeypatch
+):
+    async with migration(tmp_path, capsys, monkeypatch) as move:
+        move.add("open", anonymous=True)
+        with monkeypatch.context() as killed:
+            killed.setattr(_Import, "_write_settings", Mock(side_effect=KeyboardInterrupt))
+            killed.setattr(_Import, "_remove", Mock())
+            await move.shell.run(f"repo import --all {move.host.url}/acme --public", code=130)
+        await move.run("--public")
+        assert await move.records() == {"acme/open": {"public": True}}
 
 
 @pytest.mark.long
