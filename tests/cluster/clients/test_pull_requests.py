@@ -38,7 +38,8 @@ MODELS = {
 def unused(monkeypatch):
     """Validates every answer about pull requests, and returns the routes not yet called."""
     routes = {each for each in ROUTES if re.search(r"\{repo\}/(pulls|issues)", each.path)}
-    routes = {each for each in routes if not each.path.endswith("/last_number")}  # for imports
+    for_imports = ("/last_number", "/imported")
+    routes -= {each for each in routes if each.path.endswith(for_imports)}
     for_graphql = ("/search", "/checks", "/auto_merge", "/queue", "/templates")
     routes -= {each for each in routes if each.path.endswith(for_graphql)}
     of_proposals = {("PUT", "release"), ("DELETE", "{number}")}  # GitHub has no such routes
