@@ -112,6 +112,7 @@ OF_A_REPOSITORY = (
     *("/pulls", "/pulls?q=author:viewer", "/pull/new/waits", "/pull/1", "/pull/1/edit"),
     *("/pull/names?pull=1", "/pull/quote", "/pull/1/revert", "/pull/of/1111111/copy"),
     *("/queue", "/pull/1/commits", "/pull/1/files", f"/pull/1/comments/{ON_LINE}"),
+    *("/edit/main:drill.txt", "/new/main:", "/delete/main:drill.txt", "/upload/main:", "/pulls/1"),
 )
 FORMS = (
     "/pull/new/waits",

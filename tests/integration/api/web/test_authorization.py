@@ -36,6 +36,7 @@ OPEN = {
     "/queue/main": 200,
     "/pull/1": 200,
     "/pull/1/commits": 200,
+    "/pulls/1": 303,
     "/pull/1/files": 200,
     "/releases": 200,
     "/releases/latest": 404,
