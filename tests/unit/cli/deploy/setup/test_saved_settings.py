@@ -32,7 +32,7 @@ RECORD_FIELDS = {
         protect tokens keys members renamed_to topics grants lost_files unfinished repos by format
         secret content_type refs deleted overwrite commit context creator rights sha256 uploader tag
         unused_events events imported muted email_issuer made_with forbidden_methods
-        target author assets at_minute zone verify_days keep proposals
+        target author assets at_minute zone verify_days keep proposals creators
     """,
 }
 
