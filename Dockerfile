@@ -19,6 +19,7 @@ RUN set -e; need=''; \
 # Of botocore's 24 MB of descriptions of Amazon's services, only those of S3 and of the token service stay.
 # dulwich only encodes objects, packs and refs, so only the modules for that stay. Of docutils' writers, only that for HTML is used.
 # Messages are in English, so the translations of docutils and humanize go.
+# Of pygments' formatters and styles, only those that docutils and rich load stay. Nothing is ever uninstalled, so the lists of files go.
 # Several wheels ship their libraries with symbols for debugging. binutils removes them, and stays in this stage.
 FROM base AS dependencies
 RUN command -v strip >/dev/null \
@@ -36,6 +37,9 @@ RUN python3 -m venv --without-pip /opt/gitquorum \
  && rm -r docutils/writers/latex2e docutils/writers/odf_odt docutils/writers/s5_html docutils/writers/xetex \
  && rm -r docutils/writers/pep_html docutils/writers/manpage.py docutils/writers/__pycache__/manpage.* humanize/locale \
  && find docutils/languages docutils/parsers/rst/languages -type f ! -name 'en.*' ! -name '__init__.*' -delete \
+ && find pygments/formatters pygments/styles -type f -regextype posix-extended \
+        ! -regex '.*/(__init__|_mapping|default|html|monokai)[.][^/]*' -delete \
+ && rm ./*.dist-info/RECORD botocore/data/*/*/examples-1.json \
  && find . \( -name '*.pyi' -o -name '*.pyx' -o -name '*.pxd' \) -delete \
  && find . -name '*.so' -exec strip --strip-unneeded {} +
 
