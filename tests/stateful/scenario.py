@@ -169,6 +169,7 @@ class DataScenario(Scenario):
         self.model = Model()
         self.backups = Backups()
         self.focus = ""
+        self.accepted_losses = []
         """The repository that was used last. Rules prefer it, so that their effects combine."""
         self._digests = {}
         self._verified = set()

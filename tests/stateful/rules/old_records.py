@@ -22,7 +22,8 @@ def archive_job_tokens(s):
     for _ in range(archiver.VERSIONS_MAX + archiver.RECENT_VERSIONS):
         s.must("POST", "/tokens", {"for": name, "name": f"ci-{next(s.numbers)}", "minutes": 1})
     logged = _access_log(s)
-    lost = _problems(s) if _has_accepted_loss(s) else []
+    # A lost record is readable again for as long as a later one has the same content.
+    lost = [*_problems(s), *s.accepted_losses] if _has_accepted_loss(s) else []
 
     cluster.skip_time(token_removal.KEPT.total_seconds())
     for _ in range(ROUNDS):
@@ -56,6 +57,7 @@ def accept_a_lost_archive(s):
     require(not cluster.operate("access", "lost").code, "an accepted loss is still reported")
     require(s.read("/access")["records"] == rights, "the loss has changed the present rights")
     log = cluster.operate("access", "log", "--json")
+    s.accepted_losses += _problems(s)
     if accepted.json:
         require(log.code == 1, "the access log does not say that it is incomplete")
         require(_has_accepted_loss(s), "the audit does not show the acceptance")
