@@ -8,7 +8,8 @@ from tests import ROOT
 
 
 def test_the_image_keeps_every_module_of_dulwich_that_the_product_loads():
-    (kept,) = re.findall(r"-regex '\.\*/\((\S+)\)\[\.\]", (ROOT / "Dockerfile").read_text())
+    exception = r"find dulwich .*\s+! -regex '\.\*/\((\S+)\)\[\.\]"
+    (kept,) = re.findall(exception, (ROOT / "Dockerfile").read_text())
     files = (each for name in ("api", "broker", "node") for each in (ROOT / name).rglob("*.py"))
     imported = {
         module
