@@ -578,7 +578,7 @@ class Rebuild:
 
     def _recovered_count(self, key: RepoId, wanted: Register) -> int:
         """Counts the refs that the restore adds for conflicts and outposts."""
-        if RECOVERED_PREFIX.removesuffix("/") not in wanted.refs.folders:
+        if not any(ref.startswith(RECOVERED_PREFIX) for ref in wanted.refs):
             return 0  # this saves verifying the snapshot again
         return len(wanted.refs.keys() - value_of(self._folder, self._backup, key).refs.keys())
 
