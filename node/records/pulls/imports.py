@@ -366,14 +366,18 @@ class _Conversion:
             self._remember(merge_commit=None, merged_by="")
 
     def _take_pushers(self) -> None:
-        """Pushers are only ever added. Those of a branch here are found in history when needed."""
+        """A pusher stays, but gives up the former name once it is mapped. Those of a branch here
+        are found in history when needed."""
         importer = self._importer
         pull = self._edited.pull
         if pull.state == "merged":
             return
         authors = (self._given.author, *self._given.pushers[:PUSHERS_MAX])
-        others = (each for each in map(importer.login_of, authors) if each != pull.author)
-        self._edited.change(pushers=joined(pull.pushers, others))
+        logins = [importer.login_of(each) for each in authors]
+        mapped = {former_login(each.name) for each in authors}.difference(logins)
+        earlier = (each for each in pull.pushers if each not in mapped)
+        others = (each for each in logins if each != pull.author)
+        self._edited.change(pushers=joined(earlier, others))
         if pull.proposal:
             self._edited.change(pushed_oid=pull.head_oid)
         elif not self._before:

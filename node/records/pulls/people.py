@@ -4,6 +4,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from node.protocol.model.ids import RepoId
 from node.records.access.actors import Actor
 from node.records.access.protection.protect import Rule, lists_client
@@ -135,6 +137,18 @@ def disqualification(
     if not may_write(access, login, repository):
         return "is not an account that may write to the repository"
     return ""
+
+
+def has_unmapped_contributor(pull: Pull) -> bool:
+    return any(map(is_former, (pull.author, *pull.pushers)))
+
+
+def as_if_mapped_to(pull: Pull, account: str) -> Pull:
+    """Supposes that the contributors whom an import has not mapped are this account."""
+    author, *pushers = (
+        account if is_former(each) else each for each in (pull.author, *pull.pushers)
+    )
+    return replace(pull, author=author, pushers=tuple(pushers))
 
 
 def is_proposer(access: AccessState, login: str, pull: Pull) -> bool:

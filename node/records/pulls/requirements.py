@@ -49,6 +49,12 @@ class Requirement(Enum):
     """The client is the author of the proposal."""
 
 
+_UNMAPPED = (
+    "Another approving review is required, because an approver might be the contributor whom the "
+    "import has not mapped to an account. Alternatively, open a new pull request for the change"
+)
+
+
 class Unmet(NamedTuple):
     requirement: Requirement
     reason: str
@@ -175,6 +181,8 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
             lacking.append(Unmet(Requirement.APPROVALS, reason, missing))
         if rule.protection.code_owners and without_owners:
             lacking.append(without_owners)
+        if not lacking and _relies_on_suspect(access, who, facts, rule, approvers, method):
+            lacking.append(Unmet(Requirement.APPROVALS, _UNMAPPED))
         if lacking and lists_client(access, who, has, rule.protection.skip_review):
             is_exempt = True
         else:
@@ -489,3 +497,27 @@ def _missing_author(access: AccessState, who: Who, pull: Pull, approvers: Sequen
         f"The base was changed without {author}, so a second approving review is required, "
         f"unless {author} {merges}asks for a review again"
     )
+
+
+def _relies_on_suspect(
+    access: AccessState,
+    who: Who,
+    facts: MergeFacts,
+    rule: Rule,
+    approvers: Sequence[str],
+    method: Method,
+) -> bool:
+    """A contributor whom an import has not mapped may have any account here. So the rule must be
+    met whichever approver that is."""
+    if not people.has_unmapped_contributor(facts.pull):
+        return False
+    for suspect in approvers:
+        others = [name for name in approvers if name != suspect]
+        if _missing_approvals(access, facts, rule, others, for_guest=True):
+            return True
+        if rule.protection.code_owners:
+            supposed = replace(facts, pull=people.as_if_mapped_to(facts.pull, suspect))
+            owned = _owned(access, supposed, others, people.login_of(who))
+            if _missing_owners(supposed, owned, {}, method, for_guest=True):
+                return True
+    return False

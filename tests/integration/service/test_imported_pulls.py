@@ -132,6 +132,7 @@ async def test_the_commits_survive_a_sweep_and_a_restore_and_are_no_evidence(tmp
         old.t = restored
         assert await old.send(*pulls) == ["unchanged"] * 5
         await restored.review(7)
+        await restored.review(7, by=restored.dave)
         assert (await restored.bob.get("pulls/7"))["review_decision"] == "approved"
         await restored.review(1)
         await restored.at(A, "dave")("PUT", "pulls/1/merge", {})

@@ -332,7 +332,13 @@ _BUGS = (
         "namesake-approves",
         "import_a_proposal",
         "An account with the name of an unmapped pusher cannot approve.",
-        replaced(people, "is_former", lambda _: False),
+        rewritten(people, "disqualification", ("login, namesakes", "login, ()")),
+    ),
+    _bug(
+        "unmapped-approves",
+        "import_a_proposal",
+        "An unmapped pusher could be any approver, so one more must approve.",
+        replaced(people, "has_unmapped_contributor", lambda _: False),
     ),
     _bug(
         "form-writes-twice",

@@ -133,6 +133,8 @@ class Request:
     is_draft: bool = False
     is_held: bool = False
     """Whether it is a proposal whose head nobody has released."""
+    has_unmapped: bool = False
+    """Whether an import has named a contributor without an account, who could be anybody."""
     reviews: list = field(default_factory=list)
     contributors: set = field(default_factory=set)
     """Who has brought commits in before the request was opened, or with a change of its base."""
@@ -318,6 +320,8 @@ class Model:
         wanted = 0 if merger.is_among(rule.skip_review) else rule.approvals
         lacks_the_author = request.proposed_base != base and merger is not request.author
         situations = list(unmet)
+        if wanted and request.has_unmapped:
+            wanted += 1
         if wanted == 1 and lacks_the_author:
             wanted = 2
             if len(valid) == 1:
@@ -332,6 +336,8 @@ class Model:
             if is_sure and could_do.isdisjoint(each.by for each in valid):
                 surely.add("owners")
                 situations.append("no owner")
+            if request.has_unmapped and sum(each.by in would_do for each in certain) < 2:
+                possibly.add("approvals")
             if would_do.isdisjoint(each.by for each in certain):
                 possibly.add("owners")
             else:

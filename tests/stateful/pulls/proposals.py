@@ -101,6 +101,7 @@ class Proposals:
         commit = s.git.commit([edited(s, [base])], files={"proposed": f"{len(s.trace)}\n"})
         helper = self.imports.choice(people)
         verdict = self.imports.choice(("approved", "approved", "changes_requested"))
+        account = self.imports.choice((helper.login, None))
         newest = await s.team.ada.get("pulls?state=all&per_page=1")
         pull = source_pull(
             newest[0]["number"] + 1 if newest else 1,
@@ -108,7 +109,7 @@ class Proposals:
             commit,
             head=f"topic-{self.count}",
             author=Person("author", author.login),
-            pushers=(Person(helper.login, self.imports.choice((helper.login, None))),),
+            pushers=(Person(helper.login, account),),
             reviews=tuple(
                 review(key, verdict, Person("reviewer", each.login))
                 for key, each in enumerate(people)
@@ -123,6 +124,7 @@ class Proposals:
         self.commits.append(commit)
         self.request = s.request = s.model.open(pull.number, author, self._name, MAIN)
         self.request.is_held = True
+        self.request.has_unmapped = account is None
         self.request.contributors |= {helper, s.admin}
         s.counts["proposal: imported"] += 1
         await self._check()

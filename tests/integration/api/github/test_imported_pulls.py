@@ -136,7 +136,7 @@ async def test_a_merged_pull_request_keeps_all_that_was_said_and_is_marked(t, ol
     before = await version(t)
     assert await old.send(pull, cursor=7) == ["unchanged"]
     assert await version(t) == before
-    listed = {"versions": {"12": "1"}, "source": "old", "cursor": 7, "next": None, "removed": []}
+    listed = {"versions": {"12": "1"}, "source": "old", "cursor": 7, "next": None}
     assert await t.ada.get("pulls/imported") == listed
 
 
@@ -153,7 +153,7 @@ async def report(t):
 @pytest.mark.parametrize("has_branch", [False, True])
 async def test_an_open_one_needs_a_new_approval_by_somebody_uninvolved(t, old, has_branch):
     zoe = Api(t.site, token=(await t.site.account("zoe")).token)
-    await t.site.account("eve")
+    eve = Api(t.site, token=(await t.site.account("eve")).token)
     await t.site.edit({WEB: {"grants": {"zoe": "write", "eve": "write"}}})
     verdicts = review(1), review(2, "changes_requested", Person("eve", "eve"))
     pull = old.pull(3, has_branch=has_branch, pushers=(DAVE, GONE), reviews=verdicts)
@@ -177,9 +177,11 @@ async def test_an_open_one_needs_a_new_approval_by_somebody_uninvolved(t, old, h
     assert "zoe has the name of somebody who wrote this change" in refusal
 
     await t.review(3)
+    await t.dave("PUT", "pulls/3/merge", {}, 405)
+    await t.review(3, by=eve)
     await t.dave("PUT", "pulls/3/merge", {"merge_method": "squash"})
     (row,) = (each for each in await report(t) if each["request"])
-    assert (row["finding"], row["approvers"]) == ("reviewed", ["carol"])
+    assert (row["finding"], row["approvers"]) == ("reviewed", ["carol", "eve"])
     assert "imported" in row["detail"]
     assert await old.send(changed(pull, state="closed")) == ["updated changed-here"]
     assert (await t.bob.get("pulls/3"))["merged"]
@@ -222,6 +224,40 @@ async def test_the_author_s_request_for_a_review_does_not_cover_an_earlier_updat
     await t.bob("POST", "pulls/1/requested_reviewers", {"reviewers": ["carol"]})
     await t.review(1, by=t.ada)
     assert "ada has pushed to" in await t.refusal(1)
+
+
+@pytest.mark.parametrize("unmapped", [{"author": GONE}, {"pushers": (GONE,)}])
+async def test_an_unmapped_contributor_cannot_be_the_only_approver(t, old, unmapped):
+    """Zoe may be Carol here."""
+    await old.send(old.pull(1, **unmapped))
+    await t.review(1)
+    for merger in (t.carol, t.dave):
+        refusal = await merger("PUT", "pulls/1/merge", {}, 405)
+        assert "Another approving review is required" in refusal.json["message"]
+    await t.review(1, by=t.dave)
+    await t.carol("PUT", "pulls/1/merge", {})
+
+
+async def test_an_unmapped_author_cannot_be_the_only_code_owner_who_approves(t, old):
+    await t.protect(approvals=None)
+    await t.write("main", "CODEOWNERS", "* @carol @dave\n")
+    await t.protect(approvals=1, code_owners=True)
+    await old.send(old.pull(1, author=GONE))
+    await t.review(1)
+    await t.review(1, by=t.bob)
+    await t.carol("PUT", "pulls/1/merge", {}, 405)
+    await t.review(1, by=t.dave)
+    await t.carol("PUT", "pulls/1/merge", {})
+
+
+async def test_contributors_who_are_mapped_later_need_no_further_approval(t, old):
+    pull = old.pull(1, author=GONE, pushers=(Person("David"),))
+    await old.send(pull)
+    await old.send(changed(pull, author=Person("Zoe", "bob"), pushers=(Person("David", "dave"),)))
+    await t.review(1, by=t.dave)
+    await t.carol("PUT", "pulls/1/merge", {}, 405)
+    await t.review(1)
+    await t.carol("PUT", "pulls/1/merge", {})
 
 
 async def test_a_base_that_changes_while_it_is_closed_needs_the_author_s_consent(t, old):
@@ -278,6 +314,7 @@ async def test_a_later_account_inherits_nothing_from_a_former_name(t, old):
     assert (await (await browser(t, "rita")).get(f"/{WEB}/pull/names?pull=1&q=")).json == ["bob"]
 
     await t.review(1)
+    await t.review(1, by=t.dave)
     await t.merge(1, "squash")
 
 

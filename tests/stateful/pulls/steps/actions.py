@@ -104,7 +104,7 @@ async def give_verdict(s, person, *, approves, reading=None):
 async def get_approvals(s):
     """Returns whether enough people could approve."""
     people = s.model.second_people(s.request)
-    wanted = s.model.rule_for(s.request).approvals
+    wanted = s.model.rule_for(s.request).approvals + s.request.has_unmapped
     for person in s.random.sample(people, min(wanted, len(people))):
         await give_verdict(s, person, approves=True)
     return len(people) >= wanted
