@@ -131,6 +131,8 @@ def pull_service(
         attention=attention,
         abandoned=AbandonedPulls(env, storage, cluster, reads, reader, writer, attention, access),
         inbox=Inbox(cluster, open_pulls, access, reads.limiter),
-        keeper=CommitKeeper(env, storage, replicas, reads, git.contents, metadata, store, turns),
+        keeper=CommitKeeper(
+            env, storage, replicas, reads, git.contents, metadata, store, turns, access
+        ),
         imports=PullImports(reads, reader, writer, pushes, access),
     )

@@ -133,6 +133,10 @@ class Sweeps:
             borrowed = await self._borrowed(register, unreached & reach.named_files)
             return await asyncio.to_thread(_garbage, register, keeps_from, reach, plan, borrowed)
 
+    async def removed_commits(self, register: Register) -> Sequence[str]:
+        """Returns the commits that imports must leave out. The caller checks rights."""
+        return (await self._keeper.store.counter(register)).removed
+
     async def dropped_count(self, register: Register) -> int | None:
         """Returns how many large files the latest collection has dropped, or ``None`` if this node
         lacks that history."""

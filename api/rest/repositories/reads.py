@@ -261,6 +261,9 @@ class RepositoryRoutes(ServiceRoutes):
         deleted = await self._service.sweeps.dropped_count(register)
         if deleted is not None:
             shown["large_files_deleted"] = deleted
+        may_write = self._service.access.allows(by(request), Right.WRITE, name.key)
+        if may_write and (removed := await self._service.sweeps.removed_commits(register)):
+            shown["removed_commits"] = list(removed)
         return answer(shown, headers=read_headers(register, fresh.consistency))
 
     @route("GET", "/repos/{owner}/{repo}/history", READ)

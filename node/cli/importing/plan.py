@@ -1,7 +1,7 @@
 """Decides which refs an import writes and deletes.
 Without ``--prune``, no commit ever becomes unreachable."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from node.protocol.model.ids import RefName
@@ -44,9 +44,10 @@ def plan(
     prune: bool,
     is_imported: Callable[[str], bool],
     is_ancestor: Callable[[str, str], bool],
+    barred: Collection[str] = (),
 ) -> Plan:
     """``there`` is the source's refs, and ``here`` is the cluster's refs.
-    ``is_imported`` tests if the import covers a ref."""
+    ``is_imported`` tests if the import covers a ref. The ``barred`` refs stay as they are here."""
     found = Plan()
     extra = here.keys() - there.keys()
     clashing = {ref for ref in extra if any(folder in there for folder in _folders(ref))}
@@ -57,7 +58,7 @@ def plan(
             clashing |= above
             blocked.add(ref)
     for ref, oid in there.items():
-        if (old := here.get(ref)) == oid:
+        if (old := here.get(ref)) == oid or ref in barred:
             continue
         if prune or (
             ref not in blocked

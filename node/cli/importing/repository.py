@@ -66,6 +66,7 @@ from node.cli.importing.run_record import RunRecord
 from node.cli.importing.selection import Selection, select
 from node.cli.importing.settings import Copied, despite_archived, set_settings
 from node.cli.importing.source import Remote, Settings, branch_in, download, shown
+from node.cli.importing.swept import Swept, problem_of
 from node.cli.importing.workspace import Workspace, workspace
 from node.common.answers.outcomes import Created, Edited
 from node.common.answers.repositories import PushLimits, Repository
@@ -251,9 +252,21 @@ class _Import:
         there = self._download_checked(selection, here)
         selection.withhold(self._source_rules().withheld)
         steps = plan(
-            there, here, prune=True, is_imported=selection.accepts, is_ancestor=self._is_ancestor
+            there,
+            here,
+            prune=True,
+            is_imported=selection.accepts,
+            is_ancestor=self._is_ancestor,
+            barred=self._barred(there, here),
         )
         return steps.losses(here, self._is_ancestor)
+
+    def _barred(self, there: Mapping[str, str], here: Mapping[str, str]) -> set[str]:
+        """Returns the refs that would bring back a commit that a sweep has removed."""
+        changed = {ref: oid for ref, oid in there.items() if here.get(ref) != oid}
+        if self._created_version is not None or not changed:
+            return set()
+        return Swept(self._url, self._name, self._local).among_refs(changed)
 
     def _source_rules(self) -> SourceRules:
         return self._job.rules or rules_at(self._source, self._reporter)
@@ -320,7 +333,8 @@ class _Import:
                 left_out.append(
                     "HEAD: it names no imported branch, so the node chooses the default branch"
                 )
-            pointers = pointers_in(self._local, there.values())
+            barred = self._barred(there, here)
+            pointers = pointers_in(self._local, [there[ref] for ref in there if ref not in barred])
             redirects = redirects_in(self._local, there, head)
             absent = absent_from(self._url, self._name, pointers)
             files, reason = self._collect(absent, [each.url for each in redirects])
@@ -348,6 +362,7 @@ class _Import:
             prune=job.prune,
             is_imported=selection.accepts,
             is_ancestor=self._is_ancestor,
+            barred=barred,
         )
         if job.prune:
             announce_losses(steps.losses(sender.refs, self._is_ancestor), self._reporter)
@@ -399,7 +414,10 @@ class _Import:
         missing_rules += [*merging.missing, *owners.required]
         warnings += merging.warnings
         warnings += [*settings.warnings, *source_rules.warnings, *weakened, *owners.optional]
-        problems = [divergence(self._name, differing) if differing else problem]
+        diverged = [ref for ref in differing if ref not in barred]
+        problems = [divergence(self._name, diverged) if diverged else problem]
+        if barred:
+            problems.append(problem_of(self._name, barred))
         if job.missing_rules:
             left_out += missing_rules
         elif missing_rules:

@@ -200,6 +200,13 @@ class SweepState(TypedDict):
     large_files: Annotated[int, "How many large files the repository has now."]
     sweep_days: Annotated[float, "For how many days unreachable objects are kept."]
     can_start: Annotated[bool, "False if this node expects to refuse a sweep by this caller."]
+    removed_commits: NotRequired[
+        Annotated[
+            list[str],
+            "The commits that sweeps have removed by ID, and that imports leave out. "
+            "Absent if there are none, or if the caller may not write.",
+        ]
+    ]
     large_files_deleted: NotRequired[
         Annotated[
             int,

@@ -565,8 +565,7 @@ class Counter(_Record, frozen=True):
     cursor: int = 0
     """How far an import from ``source`` has come."""
     removed: tuple[Oid, ...] = ()
-    """The commits that sweeps have removed, oldest first. No imported pull request may bring them
-    back."""
+    """The commits that sweeps have removed, oldest first. No import may bring them back."""
 
 
 class Slot(Struct, frozen=True, array_like=True):

@@ -201,8 +201,6 @@ class Versions(Struct, frozen=True):
     """These two are from the latest batch that had a cursor."""
     next: int | None = None
     """The value of ``after`` for the next page."""
-    removed: tuple[str, ...] = ()
-    """A batch is refused if it brings one of these commits, which sweeps have removed."""
 
 
 def fitted(pull: SourcePull) -> SourcePull:

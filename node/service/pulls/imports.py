@@ -71,7 +71,7 @@ class PullImports:
         page = found[:VERSIONS_PER_PAGE]
         counter = await store.counter(register)
         following = page[-1][0] if len(found) > len(page) else None
-        return Versions(dict(page), counter.source, counter.cursor, following, counter.removed)
+        return Versions(dict(page), counter.source, counter.cursor, following)
 
     async def store(
         self, caller: Caller, batch: Batch, pack: AsyncIterator[bytes]

@@ -29,6 +29,7 @@ from node.cluster.replica.replicas import Replicas
 from node.common.ports.errors import Busy, EditRefused
 from node.common.ports.object_reader import CommitList
 from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.features import Feature
 from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import Oid, RefName
@@ -37,6 +38,7 @@ from node.protocol.model.outpost_refs import visible
 from node.protocol.model.proposal_refs import PULL_REF_PREFIX
 from node.protocol.model.register import Register
 from node.records.pulls.kept import latest_commits, named_commits
+from node.service.access.authorizer import Access
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.reads import at_tips, head_tip
 from node.service.pulls.store import (
@@ -53,7 +55,7 @@ from node.service.pulls.store import (
 from node.service.pulls.turns import HeldTurns, RefTurns
 from node.service.pulls.writes import BACKOFF, as_cluster
 from node.service.read.contents import RepositoryContents
-from node.service.read.incomplete import why_incomplete
+from node.service.read.incomplete import COMMANDS, unfinished_command, why_incomplete
 from node.service.read.reads import Consistency, Reads
 
 RECORDS_PER_WRITE = 128
@@ -119,6 +121,7 @@ class CommitKeeper:
     metadata: MetadataStore
     store: PullStore
     turns: RefTurns
+    access: Access
 
     async def before_push(self, name: RepositoryName, updates: Sequence[RefUpdate]) -> None:
         """Records the last head of the open pull requests whose branches these updates delete."""
@@ -159,23 +162,24 @@ class CommitKeeper:
         named: set[Oid] = set()
         unkept: set[Oid] = set()
         merges: list[_Merge] = []
-        has_imports = False
         for ref in indexes:
             for stored in await self._records(register, ref):
                 pull = at_tips(register, stored.pull)
                 commits = named_commits(pull)
                 named |= commits
                 unkept |= commits.difference(stored.kept)
-                has_imports |= pull.imported is not None
                 if pull.landed:
                     merges.append(_Merge(pull.base_oid, pull.head_oid, pull.landed))
         origins, released = await self._released(register, removed, named, merges)
+        # A restore can only create the counter, so it must not find one.
+        is_restoring = unfinished_command(register) == COMMANDS["restore"]
+        can_bar = Feature.IMPORTED_PULLS.allowed_at(self.access.state.level) and not is_restoring
         plan = Plan(
             register.marked,
             keeps_replaced=not now,
             found=await self._found(register, unkept),
             released=released,
-            barred=origins if has_imports else (),
+            barred=origins if can_bar else (),
         )
 
         for ref in indexes:
@@ -264,9 +268,7 @@ class CommitKeeper:
         return set(map(Oid, output.decode().split()))
 
     async def _bar(self, name: RepositoryName, commits: Sequence[Oid]) -> None:
-        async def prepare(register: Register, now_ms: int) -> Prepared | None:
-            if COUNTER_REF not in register.refs:  # the repository was replaced
-                return None
+        async def prepare(register: Register, now_ms: int) -> Prepared:
             counter = await self.store.counter(register)
             removed = tuple(dict.fromkeys([*counter.removed, *commits]))[-REMOVED_MAX:]
             counter = replace(counter, removed=removed)

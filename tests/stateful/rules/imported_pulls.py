@@ -5,10 +5,10 @@ import io
 from dulwich.object_format import SHA1
 from dulwich.pack import write_pack_objects
 
-from tests.stateful.model import Pull
-from tests.stateful.rules import pulls, refs, rule
+from tests.stateful.model import Pull, Repository
+from tests.stateful.rules import pulls, refs, repositories, rule
 from tests.stateful.scenario import NoEffect, require
-from tests.support.imported_pulls import GONE, body_of, comment, source_pull
+from tests.support.imported_pulls import GONE, body_of, changed, comment, source_pull
 
 COMMENT_ID = 1
 """That of an imported pull request's first comment, within its number's IDs."""
@@ -33,10 +33,8 @@ def import_a_pull(s):
     text = pull.comments[number * 10**6 + COMMENT_ID] = s.text(20)
     given = _as_source(number, pull, text, head=head, has_branch=has_branch)
 
-    pack = io.BytesIO()
-    write_pack_objects(pack.write, list(commit.objects), SHA1)
     size_bytes = pulls.size_of(pull) + sum(each.raw_length() for each in commit.objects)
-    _send(s, name, given, pack.getvalue(), size_bytes)
+    _send(s, name, given, _pack_of(commit), size_bytes)
     repository.pulls[number] = pull
     repeated = s.must("POST", _path(name), body_of([given]))
     require(_outcome(repeated) == "unchanged", f"a repeated import has changed #{number}")
@@ -63,6 +61,38 @@ def import_a_pull_again(s):
     pull.title = title
     if number * 10**6 + COMMENT_ID in pull.comments:
         pull.comments[number * 10**6 + COMMENT_ID] = text
+
+
+@rule(1)
+def import_a_swept_commit(s):
+    """A sweep removes the commit of an imported pull request, which the source then sends again.
+    The repository is a new one, because the model knows no pull request without its commits."""
+    number = next(s.numbers)
+    name = f"acme/leak-{number}"
+    s.must("POST", "/repos", {"repo_id": name})
+    repository = s.model.live[name] = Repository(number, {number})
+    s.focus = name
+    start = refs.push_onto(s, name, repository.head, None, is_large=False, may_be_stale=False)
+    secret = refs.new_commit(s, name, start, is_large=False)
+    given = source_pull(1, start.oid, secret.oid, state="closed")
+    pack = _pack_of(secret)
+    try:
+        s.must("POST", _path(name), body_of([given], pack))
+        s.cluster.correct_clock()
+        swept = s.cluster.operate("repo", "sweep", name, "--commit", secret.oid, "--yes")
+        require(swept.code == 0, f"the sweep of {name} has failed: {swept}")
+        listed = s.read(f"/repos/{name}/sweep").get("removed_commits")
+        require(listed == [secret.oid], f"{name} lists {listed} as removed")
+        answer = s.send("POST", _path(name), body_of([changed(given)], pack))
+        require(not answer.ok, f"an import has brought {secret.oid} back to {name}")
+    finally:
+        repositories.delete_permanently(s, name)
+
+
+def _pack_of(commit):
+    pack = io.BytesIO()
+    write_pack_objects(pack.write, list(commit.objects), SHA1)
+    return pack.getvalue()
 
 
 def _as_source(number, pull, text, **more):

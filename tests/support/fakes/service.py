@@ -379,6 +379,9 @@ class FakeService:
     def refuses_keeping(self):
         return ""
 
+    async def removed_commits(self, register):
+        return ()
+
     async def dropped_count(self, register):
         return 0
 

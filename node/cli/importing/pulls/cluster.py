@@ -17,6 +17,7 @@ from node.cli.client.sending.pieces import refs_of
 from node.cli.client.sending.push import PIECE_BYTES, SILENCE_S
 from node.cli.client.sending.splitter import Splitter
 from node.cli.client.writes import settled
+from node.cli.importing.swept import Swept
 from node.common.answers.repositories import Repository
 from node.records.pulls.source_pulls import Batch, Result, Results, SourcePull, Versions
 
@@ -40,7 +41,6 @@ class ClusterPulls:
         self._local = LocalRepository(copy)
         self._repository = path_of(repository_name(name))
         self._path = f"/api/v3{self._repository}/pulls/imported"
-        self._removed: Sequence[str] = ()
 
     def versions(self) -> tuple[dict[int, str], int]:
         """Returns the version of each imported pull request, and the cursor for this source."""
@@ -53,12 +53,11 @@ class ClusterPulls:
             body = answer.require(f"the pull requests of {self._name} cannot be read")
             page = msgspec.convert(body, Versions, str_keys=True)
             versions |= page.versions
-            self._removed = page.removed
             after = page.next
         return versions, page.cursor if page.source == self._source else 0
 
     def send(self, pulls: Sequence[SourcePull], *, with_commits: bool = True) -> Sequence[Result]:
-        barred = self.barred(_commits_of(pulls))
+        barred = self.swept.among_commits(_commits_of(pulls))
         by_number = sorted(
             (_unquoted(each, barred) for each in pulls), key=lambda each: each.number
         )
@@ -69,17 +68,12 @@ class ClusterPulls:
         finally:
             scratch.unlink(missing_ok=True)
 
-    def barred(self, commits: Set[str]) -> set[str]:
-        """Returns the commits whose history has one that a sweep has removed from the cluster.
-        Call ``versions`` first."""
-        found = set(self._removed)
-        for removed in self._local.present(self._removed) if self._removed else ():
-            arguments = "rev-list", "--ignore-missing", "--ancestry-path", f"^{removed}", "--stdin"
-            found.update(self._local.lines(*arguments, given=commits))
-        return found.intersection(commits)
-
     def store_cursor(self, cursor: int) -> None:
         self._post(Batch(self._source, cursor=cursor), None)
+
+    @cached_property
+    def swept(self) -> Swept:
+        return Swept(self._url, self._name, self._local)
 
     @cached_property
     def tips(self) -> set[str]:

@@ -98,7 +98,7 @@ class Writer:
     def _upload(self, opened: Sequence[Outgoing]) -> None:
         """The files of the branches have come with the repository."""
         heads = self._local.present(filter(None, (each.pull.head_commit for each in opened)))
-        heads -= self._cluster.tips | self._cluster.barred(heads)
+        heads -= self._cluster.tips | self._cluster.swept.among_commits(heads)
         absent = set(absent_from(self._url, self._job.name, self._pointers(heads)))
         wanted = {each.sha256 for each in absent}
         for each in opened if wanted else ():
