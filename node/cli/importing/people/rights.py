@@ -8,7 +8,12 @@ from node.cli.importing.people import accounts, keys
 from node.cli.importing.people.approvers import notes_on_readers
 from node.cli.importing.people.decisions import Decision
 from node.cli.importing.people.edits import Edit, write_edits
-from node.cli.importing.people.freeze import Assignment, Freeze, freeze_between
+from node.cli.importing.people.freeze import (
+    Assignment,
+    freeze_between,
+    frozen_repositories,
+    problem_of,
+)
 from node.cli.importing.people.keys import Ring
 from node.cli.importing.people.marks import Holder, Origin, Records, origin_of
 from node.cli.importing.people.outcome import PeopleOutcome
@@ -34,13 +39,21 @@ class Rights:
     def withdraw(self) -> None:
         roles = self._roles()
         slots = roles.withdrawn(self._knows_role)
-        freeze = self._freeze(roles, slots)
+        before = self._in_force(roles)
+        after = self._in_force(roles, [*slots, *roles.raised()])
+        owner = self.target.owner
+        freeze = freeze_between(before, after, owner, self._witnesses(), self._receiving)
         # If people were demoted, then the lockouts are not the means of the freeze.
         if not freeze or freeze.demoted:
             self._lock_out()
         if freeze:
             self.outcome.refusals.append(freeze.problem)
             return
+
+        frozen = frozen_repositories(before, after, owner, self._witnesses())
+        for repository, lowered in frozen.items():
+            self.outcome.refusals.append(problem_of(repository, lowered))
+        slots = [slot for slot in slots if slot not in frozen.get(slot.record, ())]
 
         locked = {each.holder.name for each in self.decisions if each.holder} - self._receiving
         changed = self._write_roles(roles, slots, locked)
@@ -98,26 +111,24 @@ class Rights:
         locks = list(accounts.lockouts(self.decisions, self.records, self.target.caller))
         self.outcome.refusals += write_edits(self.url, self.records, locks, settles_later=True)
 
-    def _freeze(self, roles: Roles, withdrawn: Sequence[Slot]) -> Freeze | None:
-        """It counts neither the caller at the source, nor those whom an admin has excluded here."""
+    def _in_force(self, roles: Roles, changing: Iterable[Slot] = ()) -> Assignment:
+        found = roles.in_force(changing).items()
+        return {
+            slot: role
+            for slot, role in found
+            if "/" not in slot.record or slot.record in self._read
+        }
 
-        def in_force(changing: Iterable[Slot] = ()) -> Assignment:
-            found = roles.in_force(changing).items()
-            return {
-                slot: role
-                for slot, role in found
-                if "/" not in slot.record or slot.record in self._read
-            }
-
+    def _witnesses(self) -> set[str]:
+        """Returns the accounts whose roles can show a freeze. Those are neither the caller at the
+        source, nor the people whom an admin has excluded here."""
         skipped = {each.origin for each in self.decisions if not each.holder}
-        counted = {
+        return {
             name
             for origin, (name, _) in self._holders.items()
             if origin.kind == "user" and origin.id != self.roster.caller_id
             if origin not in skipped and not self.records[name].get("disabled")
         }
-        after = in_force([*withdrawn, *roles.raised()])
-        return freeze_between(in_force(), after, self.target.owner, counted, self._receiving)
 
     def _knows_role(self, slot: Slot) -> bool:
         """A repository that the source no longer has still loses those who have left."""

@@ -369,6 +369,26 @@ async def test_an_update_does_not_copy_a_freeze(hosted):
         assert "lena" not in (await acme.records())["acme/web"]["grants"]
 
 
+async def test_an_update_does_not_copy_the_freeze_of_one_repository(hosted):
+    async with hosted() as acme:
+        acme.move.add("api", private=True)
+        acme.team("Backend", ["bob", "cora"], "write", ["api"])
+        acme.collaborate("web", "lena", "write")
+        await acme.run()
+
+        acme.teams["Backend"]["units_map"]["repo.code"] = "read"
+        acme.collaborate("web", "lena", "read")
+        acme.collaborate("web", "cora", "write")
+        await acme.run(UPDATE, code=1)
+        (problem,) = acme.result["problems"]
+        assert problem.startswith("acme-backend can still push to acme/api")
+        assert (await acme.roles("api"))["cora"] == "write"
+        assert (await acme.roles("web"))["lena"] == "read"
+
+        await acme.move.shell.run("repo grant acme/api acme-backend read")
+        await acme.run(UPDATE)
+
+
 async def test_the_members_of_another_organization_get_nothing_in_the_first(hosted):
     async with hosted() as acme:
         acme.move.describe("web")

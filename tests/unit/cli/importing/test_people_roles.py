@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.cli.importing.people.freeze import freeze_between
+from node.cli.importing.people.freeze import freeze_between, frozen_repositories
 from node.cli.importing.people.roles import Given, Slot
 
 
@@ -53,3 +53,20 @@ def test_a_freeze_differs_from_a_few_changes(before, writers, readers, losers):
     active = {"o", *writers, *readers}
     freeze = freeze_between(roles(before), roles(writers, readers), "acme", set("oabc"), active)
     assert (freeze.losers if freeze else set()) == set(losers)
+
+
+@pytest.mark.parametrize(
+    ("after", "is_frozen"),
+    [
+        (("read", "read", "read"), True),
+        (("read", "read", None), True),
+        (("read", "read", "write"), False),
+        (("read", None, None), False),
+        ((None, None, None), False),
+    ],
+)
+def test_a_repository_is_frozen_if_its_last_writers_become_readers(after, is_frozen):
+    slots = [Slot("acme/web", "grants", name) for name in "abc"]
+    before = roles("") | dict.fromkeys(slots, "write")
+    changed = before | dict(zip(slots, after, strict=True))
+    assert bool(frozen_repositories(before, changed, "acme", set("oabc"))) == is_frozen
