@@ -1,5 +1,6 @@
 """Sends HTTP requests to the source server of an import. Follows pagination, repeats a request that
-may succeed later, and waits when it hits a rate limit.
+may succeed later, and waits when it hits a rate limit. Once the whole source is down, each request
+fails at once, so that a run does not spend its tries again for every repository.
 
 The token is sent only to URLs that are built from the user's argument, and to redirects that stay
 on the same origin. Only the query string of a ``Link`` header is used. Like git, this module takes
@@ -39,6 +40,8 @@ from node.common.net.tls import shared_context
 TOKEN_VARIABLE = "GITQUORUM_SOURCE_TOKEN"
 TIMEOUT_S = 60.0
 TRIES = 6
+OUTAGE_S_MAX = 120.0
+"""The source must show that it is up after a request has failed so long, or ``TRIES`` times."""
 CONNECTIONS_KEPT = 64
 PAGES_MAX = 2000
 WAIT_S_MAX = 3700.0
@@ -170,6 +173,10 @@ class SourceApi:
         self._kept: dict[object, PoolManager] = {}
         """The open connections to the API, by origin."""
         self._answered = 0
+        self._known_url = ""
+        """The first URL that the API has served."""
+        self._outage = ""
+        """How the source has shown that it is down."""
         self.time_ms = 0
         """The time of the latest answer, on the source's clock."""
 
@@ -184,8 +191,13 @@ class SourceApi:
         return {"Authorization": f"Basic {encoded}"} if self.token else {}
 
     def get(self, url: str, is_final: IsFinal | None = None) -> Response:
-        headers = {"Accept": "application/json", **self.authorization}
-        return self.patiently(lambda: _whole(self._ask(url, headers)), is_final)
+        found = self.patiently(lambda: self._get_once(url), is_final)
+        if found.status == 200 and not self._known_url:
+            self._known_url = url
+        return found
+
+    def _get_once(self, url: str) -> Response:
+        return _whole(self._ask(url, {"Accept": "application/json", **self.authorization}))
 
     def query(self, url: str, body: object, is_final: IsFinal | None = None) -> Response:
         """Posts a GraphQL query. It changes nothing, so it is repeated like a GET."""
@@ -262,7 +274,10 @@ class SourceApi:
         counts only if no other thread has got an answer since the last attempt."""
         tried = 0
         answered = self._answered
+        began_at = time.monotonic()
         while True:
+            self._require_up()
+            is_limited = False
             try:
                 response = attempt()
             except Interrupted as error:
@@ -273,15 +288,39 @@ class SourceApi:
                 if asked_s is None or (is_final and is_final(response)):
                     self._answered += 1
                     return response
-                if response.status in (403, 429) and answered != self._answered:
+                is_limited = response.status in (403, 429)
+                if is_limited and answered != self._answered:
                     tried = 0
                 problem = str(response.refusal())
                 wait_s = asked_s
             tried += 1
             answered = self._answered
+            if is_limited:
+                began_at = time.monotonic() + wait_s
+            elif tried == TRIES or time.monotonic() - began_at > OUTAGE_S_MAX:
+                self._probe()
+                self._require_up()
             if tried == TRIES or wait_s > WAIT_S_MAX:
                 raise CommandError(f"{problem}; try again later", Exit.UNAVAILABLE)
             self.pause(problem, wait_s)
+
+    def _probe(self) -> None:
+        """Tells an outage from a request that fails by itself."""
+        if self._outage or not self._known_url:
+            return
+        try:
+            found = self._get_once(self._known_url)
+        except Interrupted as error:
+            self._outage = str(error)
+        else:
+            if found.status >= 500:
+                self._outage = str(found.refusal())
+
+    def _require_up(self) -> None:
+        if self._outage:
+            raise CommandError(
+                f"the source is down ({self._outage}); try again later", Exit.UNAVAILABLE
+            )
 
     def pause(self, problem: str, wait_s: float) -> None:
         self._reporter.progress(f"{problem}; trying again in {wait_s:,.0f} s")

@@ -245,6 +245,28 @@ def test_a_connection_error_is_retried_a_limited_number_of_times(
     assert waits.seconds == [1, 2, 4, 8, 16]
 
 
+@pytest.mark.parametrize(("budget_s", "seconds"), [(120, [1, 2, 4, 8, 16]), (0, [])])
+def test_only_one_request_waits_for_a_source_that_is_down(
+    host: Server, monkeypatch: pytest.MonkeyPatch, budget_s: int, seconds: list[int]
+) -> None:
+    monkeypatch.setattr("node.cli.importing.hosts.api.OUTAGE_S_MAX", budget_s)
+    waits = Waits()
+    api = SourceApi("", Recorder(), waits)
+    host.otherwise = lambda asked: (503 if asked.path == "/broken" else 200, [], {})
+    api.get(host.url)
+    with pytest.raises(CommandError, match=r"^\S+/broken returned HTTP 503"):
+        api.get(f"{host.url}/broken")
+    assert api.get(host.url).status == 200
+
+    waits.seconds.clear()
+    host.otherwise = lambda _: (503, [], {})
+    for path in ("first", "second"):
+        with pytest.raises(CommandError, match="the source is down") as raised:
+            api.get(f"{host.url}/{path}")
+        assert raised.value.code == Exit.UNAVAILABLE
+    assert waits.seconds == seconds
+
+
 @pytest.mark.parametrize(("after", "requests"), [("1", TRIES), ("86400", 1)])
 def test_a_long_lasting_rate_limit_is_an_error(host: Server, after: str, requests: int) -> None:
     host.answer("GET /", 429, {}, **{"Retry-After": after})
