@@ -11,7 +11,7 @@ from node.cli.importing.pointers import some_of
 from node.common.text.wording import counted
 
 _EVERYWHERE = ["permissions", "webhooks", "CI results", "packages", "switched-off wikis and issues"]
-_OF_PULLS = "labels, reactions, review requests and pending reviews"
+_OF_PULLS = "labels, reactions and pending reviews"
 NOT_COUNTED = {
     GITHUB: [*_EVERYWHERE, _OF_PULLS, "projects", "discussions", "gists"],
     GITEA: [*_EVERYWHERE, _OF_PULLS, "projects"],

@@ -123,7 +123,9 @@ class PullCopier:
         elif unnamed and not self._is_cut_short:
             self._fail([f"the source counts {total:,}, but lists {unnamed:,} fewer"])
         move.left_behind["pull_requests"] = absent
-        move.left_behind["attachments"] = sum(each.attachments for each in self._versions.values())
+        versions = self._versions.values()
+        move.left_behind["attachments"] = sum(each.attachments for each in versions)
+        move.left_behind["review_requests"] = sum(each.review_requests for each in versions)
         entry = tally(total, [f"#{number}" for number in differing], [])
         entry["equal"] = max(entry["equal"] - unnamed, 0)
         return {"pull_requests": entry | {"written": self._written}}

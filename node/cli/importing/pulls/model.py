@@ -137,6 +137,8 @@ class SourcePull(Struct, frozen=True, kw_only=True):
     comments: Sequence[SourceComment] = ()
     attachments: int | None = 0
     """How many uploaded files belong to its texts. ``None`` means as many as before."""
+    review_requests: int = 0
+    """How many people and teams an open one is waiting for."""
 
     @property
     def people(self) -> set[Person]:

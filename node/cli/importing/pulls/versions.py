@@ -1,7 +1,7 @@
 """The version that the cluster stores with each imported pull request. It lets a later run tell
 what is left to do, without any file on this machine."""
 
-from dataclasses import dataclass, replace
+from dataclasses import astuple, dataclass, replace
 from hashlib import sha256
 
 import msgspec
@@ -21,6 +21,7 @@ class Version:
     content: str = ""
     """A digest of all that was read. It is empty while a part is missing here."""
     attachments: int = 0
+    review_requests: int = 0
     unmapped: str = ""
     """The source's IDs of the people who had no account here. If those are too many, it is a
     digest of all who had one."""
@@ -32,8 +33,9 @@ class Version:
         unmapped = ",".join(f"{each:x}" for each in ids if each not in mapped)
         return cls(
             stamp=_digest(entry.stamp) if entry.stamp else "",
-            content=_digest((structs.replace(pull, attachments=0), mapped)),
+            content=_digest((structs.replace(pull, attachments=0, review_requests=0), mapped)),
             attachments=earlier.attachments if pull.attachments is None else pull.attachments,
+            review_requests=pull.review_requests,
             unmapped=unmapped if len(unmapped) <= UNMAPPED_LENGTH_MAX else _everybody(directory),
         )
 
@@ -41,13 +43,15 @@ class Version:
     def parse(cls, text: str) -> Version:
         """A text in another form is an incomplete version."""
         match text.split("."):
-            case [stamp, content, attachments, unmapped] if attachments.isdecimal():
-                return cls(stamp, content, int(attachments), unmapped)
+            case [stamp, content, files, asked, unmapped] if (
+                files.isdecimal() and asked.isdecimal()
+            ):
+                return cls(stamp, content, int(files), int(asked), unmapped)
             case _:
                 return cls()
 
     def __str__(self) -> str:
-        return f"{self.stamp}.{self.content}.{self.attachments}.{self.unmapped}"
+        return ".".join(map(str, astuple(self)))
 
     @property
     def is_complete(self) -> bool:

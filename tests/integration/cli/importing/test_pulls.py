@@ -50,6 +50,8 @@ async def test_an_update_reads_only_what_may_have_changed(moving):
         for number in (2, 3, 4):
             old.add(number)
         on_line = old.review(1, "REQUEST_CHANGES", f"![](/attachments/{UUID})", line=1)
+        for number in (1, 2):
+            old.review(number, "REQUEST_REVIEW")
         comment = old.comment(2, "Frist")
         old.merge(3, BOB)
         old.comment(4, "Latest")
@@ -58,6 +60,7 @@ async def test_an_update_reads_only_what_may_have_changed(moving):
             "attachments": 1,
             "issues": 0,
             "pull_requests": 0,
+            "review_requests": 1,
         }
         assert not any("refs/pull/" in each for each in move.found["web"]["notes"])
         first = await read(move, "pulls/1")
@@ -81,6 +84,7 @@ async def test_an_update_reads_only_what_may_have_changed(moving):
         assert await bodies(move, "pulls/1/comments") == ["How?"]
         assert move.found["web"]["comparison"]["pull_requests"]["equal"] == 5
         assert move.found["web"]["left_behind"]["attachments"] == 1
+        assert move.found["web"]["left_behind"]["review_requests"] == 1
 
 
 @pytest.mark.long
@@ -133,6 +137,37 @@ async def test_an_update_leaves_out_a_commit_that_a_sweep_has_removed(moving):
         for commit, status in ((secret, 422), (stacked, 422), (clean, 200)):
             assert (await move.shell.rest("GET", f"{ROOT}/commits/{commit}")).status == status
         assert await move.run("--update") == {"web": "unchanged"}
+
+
+@pytest.mark.long
+async def test_no_ref_of_the_source_brings_back_a_commit_that_a_sweep_has_removed(moving):
+    async with moving(**SOON) as move:
+        work = move.add("web")
+        tree = "main^{tree}"
+        secret = work.git("commit-tree", "-p", "main", "-mSecret", tree).out.strip()
+        work.git("branch", "leak", secret)
+        await move.run()
+        assert (await move.shell.rest("DELETE", f"{ROOT}/git/refs/heads/leak")).ok
+        await move.shell.run(f"repo sweep acme/web --yes --commit {secret}")
+
+        work.git("branch", "clean")
+        work.git("tag", "-a", "-mRelease", "v1", secret)
+        work.git("reset", "--quiet", "--hard", secret)
+        work.commit()
+        bob = await move.here.account("bob")
+        await move.here.edit({"acme/web": {"grants": {"bob": "write"}}})
+        single = f"repo import --update {move.host.url}/acme/web.git acme/web"
+        printed = await move.shell.run(single, token=bob.token, code=1)
+        assert "a sweep has removed from acme/web is still in 3 refs" in printed.err
+        assert await move.run("--update --prune --yes", code=1) == {"web": "differs"}
+
+        await move.here.edit({"acme/web": {"grants": {"bob": "read"}}})
+        shown = await move.shell.rest("GET", "/repos/acme/web/sweep", token=bob.token)
+        assert shown.ok
+        assert "removed_commits" not in shown.body
+        refs = [each["ref"] for each in await read(move, "git/matching-refs/")]
+        assert refs == ["refs/heads/clean", "refs/heads/main"]
+        assert (await move.shell.rest("GET", f"{ROOT}/commits/{secret}")).status == 422
 
 
 @pytest.mark.long

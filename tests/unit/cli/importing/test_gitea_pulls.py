@@ -84,6 +84,12 @@ def test_a_pending_review_stays_behind_unless_a_migration_has_made_it_so():
     assert [each.body for each in found.reviews()] == ["Migrated"]
 
 
+def test_a_request_for_a_review_counts_until_it_is_answered():
+    asked = [review(id_, "REQUEST_REVIEW", user=user) for id_, user in enumerate((ADA, BOB, None))]
+    assert discussion(asked).request_count() == 3
+    assert discussion([*asked, review(3), review(4, "PENDING", user=ADA)]).request_count() == 2
+
+
 @pytest.fixture
 def server(monkeypatch):
     monkeypatch.setattr(SourceApi, "pause", lambda *_: None)

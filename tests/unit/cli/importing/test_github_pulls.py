@@ -194,6 +194,14 @@ def test_each_uploaded_file_is_counted_once(github):
     assert github.read()[1].attachments == 3
 
 
+def test_the_review_requests_of_open_pull_requests_are_counted(github):
+    asked = {"requested_reviewers": [{"login": "bob"}], "requested_teams": [{"slug": "devs"}]}
+    github.open(1, **asked)
+    github.open(2, state="closed", **asked)
+    found = github.read()
+    assert (found[1].review_requests, found[2].review_requests) == (2, 0)
+
+
 def test_a_hundred_pull_requests_cost_less_than_a_dozen_requests(github):
     github.pages_max = 1
     for number in range(1, 101):

@@ -71,6 +71,16 @@ class Discussion:
     def comments(self) -> list[SourceComment]:
         return sorted((*self._conversation(), *self._threads()), key=lambda each: each.id)
 
+    def request_count(self) -> int:
+        """Gitea may still list a request that its reviewer has answered. A team's has no user."""
+        reviews = self._reviews.values()
+        answers = [each for each in reviews if each.user and verdict_of(each)]
+        return sum(
+            not any(each.user == request.user and each.id > request.id for each in answers)
+            for request in reviews
+            if request.state == "REQUEST_REVIEW"
+        )
+
     def merger(self) -> Person | None:
         return next((person(each.user) for each in self._of_type("merge_pull")), None)
 

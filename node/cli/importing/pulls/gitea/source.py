@@ -118,6 +118,7 @@ class GiteaPulls:
             reviews=reviews,
             comments=comments,
             attachments=self._attachments(entry, texts),
+            review_requests=discussion.request_count() if pull.is_open else 0,
         )
 
     def _said(
@@ -125,7 +126,7 @@ class GiteaPulls:
     ) -> tuple[list[answers.Review], dict[int, list[answers.LineComment]], list[answers.Event]]:
         reviews = []
         url = f"{self._url}/pulls/{pull.number}/reviews"
-        if pull.review_comments != 0:
+        if pull.is_open or pull.review_comments != 0:  # that count omits the requests for reviews
             reviews = list(self._pages.items(f"{url}?", answers.Review, "reviews"))
         line_comments = {
             review.id: self._all(f"{url}/{review.id}/comments", answers.LineComment)

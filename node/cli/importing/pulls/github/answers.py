@@ -54,6 +54,13 @@ class Pull(Struct, frozen=True):
     draft: bool = False
     closed_at: datetime | None = None
     merged_at: datetime | None = None
+    requested_reviewers: list[object] | None = None
+    requested_teams: list[object] | None = None
+
+    @property
+    def request_count(self) -> int:
+        asked = *(self.requested_reviewers or ()), *(self.requested_teams or ())
+        return len(asked) if self.state == "open" else 0
 
 
 class Comment(Struct, frozen=True):

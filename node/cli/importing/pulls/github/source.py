@@ -114,6 +114,7 @@ class GithubPulls:
             reviews=reviews,
             comments=comments,
             attachments=_attachments_in(texts),
+            review_requests=pull.request_count,
         )
 
     def _comments(self, number: int, details: Details) -> Iterator[SourceComment]:
