@@ -15,8 +15,10 @@ from tests.support.cluster.harness import git
 
 TIMEOUT_S = 60
 PAGE_SIZE = 50
+AT_ONCE = 3
+"""How many pull requests are played or read side by side."""
 
-_http = urllib3.PoolManager(timeout=TIMEOUT_S, retries=False)
+_http = urllib3.PoolManager(maxsize=AT_ONCE + 1, timeout=TIMEOUT_S, retries=False)
 
 
 @dataclass(frozen=True)

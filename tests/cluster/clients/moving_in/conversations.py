@@ -2,9 +2,12 @@
 
 import re
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 
+from tests.cluster.clients.moving_in.clients import AT_ONCE
 from tests.support.cluster.harness import git
 
 _VERDICTS = {"APPROVED": "APPROVED", "REQUEST_CHANGES": "CHANGES_REQUESTED", "COMMENT": "COMMENTED"}
@@ -33,12 +36,17 @@ def in_gitea(client, repository, login_here, numbers=None):
     with tempfile.TemporaryDirectory() as folder:
         clone = Path(folder)
         git("clone", "--quiet", "--mirror", client.remote(repository), ".", cwd=clone)
-        return {number: _from_gitea(client, route, clone, login_here, number) for number in numbers}
+        return for_each(partial(_from_gitea, client, route, clone, login_here), numbers)
 
 
-def in_cluster(client, repository):
-    listed = client.pages(f"/repos/{repository}/pulls", state="all")
-    return {pull["number"]: _from_cluster(client, repository, pull["number"]) for pull in listed}
+def in_cluster(client, repository, numbers):
+    return for_each(partial(_from_cluster, client, repository), numbers)
+
+
+def for_each(function, numbers):
+    """Calls the function side by side, and returns its results by number."""
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        return dict(zip(numbers, pool.map(function, numbers), strict=True))
 
 
 def _from_gitea(client, repository, clone, login_here, number):

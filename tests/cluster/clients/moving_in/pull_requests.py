@@ -4,11 +4,14 @@ Each has an origin, a discussion and an ending. ``KINDS`` pairs origins with end
 through in rounds. The discussions shift by one in each round, so a large run has most combinations.
 """
 
+import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from itertools import cycle
 
+from tests.cluster.clients.moving_in.clients import AT_ONCE
 from tests.cluster.clients.moving_in.organization import (
     API,
     BLOCKED,
@@ -35,6 +38,8 @@ KEPT = 13
 _WRITERS = ("dana", "J.Doe_2", NAMESAKE, "colin", BLOCKED)
 _FORKERS = (OUTSIDER, "aude", DELETED)
 """The forks of all but the first are deleted."""
+_MERGING = threading.Lock()
+"""Gitea fails a merge if its base moves meanwhile."""
 
 
 def build(acme: Organization, size):
@@ -43,13 +48,21 @@ def build(acme: Organization, size):
     pulls = [Pull(acme, index, size) for index in range(size)]
     _write_history(pulls).write(acme.folder / "work.git")
     _push_branches(acme, pulls)
-    for pull in pulls:
-        pull.play()
+    # They are opened in order, which gives them their numbers, and only a few ahead of their ends.
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        list(pool.map(Pull.play, map(Pull.open, pulls), buffersize=AT_ONCE))
     _finish(acme)
 
 
 def attachments_among(acme, size):
     return 2 * sum(Pull(acme, index, size).discussion is attachments for index in range(size))
+
+
+def requests_among(acme, pulls):
+    """Counts the requests for reviews that the open ones are waiting for."""
+    opened = (number for number, pull in pulls.items() if pull["state"] == "open")
+    lists = (acme.admin.pages(f"{ROUTE}/pulls/{number}/reviews") for number in opened)
+    return sum(each["state"] == "REQUEST_REVIEW" for reviews in lists for each in reviews)
 
 
 def _finish(acme):
@@ -99,14 +112,13 @@ class Pull:
         return next(self._texts)
 
     def play(self):
-        if _follows_an_issue(self.index):
-            self.acme[OUTSIDER].call("POST", f"{ROUTE}/issues", title="A bug", body="It breaks.")
-        self._open()
         self.discussion(self)
         for step in self.kind.ending:
             step(self)
 
-    def _open(self):
+    def open(self):
+        if _follows_an_issue(self.index):
+            self.acme[OUTSIDER].call("POST", f"{ROUTE}/issues", title="A bug", body="It breaks.")
         author = self.acme[self.author]
         title = self.kind.prefix + TITLES[self.index % len(TITLES)]
         body = "" if self.index % 10 == 9 else self.text()
@@ -118,6 +130,7 @@ class Pull:
             fields = {"title": title, "body": body, "head": head, "base": self.base}
             opened = author.call("POST", f"{ROUTE}/pulls", **fields)
         assert opened["number"] == self.number
+        return self
 
     def revise(self, version):
         """Pushes another version, and waits until Gitea has noticed."""
@@ -277,7 +290,8 @@ def merge(method, pull, **fields):
         assert answer.status in (200, 405), answer.data
         return answer.status == 200
 
-    wait(is_merged, 60, f"#{pull.number} is merged by {method}")
+    with _MERGING:
+        wait(is_merged, 60, f"#{pull.number} is merged by {method}")
 
 
 def merge_by_hand(pull):

@@ -4,12 +4,11 @@ import csv
 import json
 import os
 import re
-import shutil
-import sys
-import tempfile
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
-from pathlib import Path
+from copy import deepcopy
+from functools import partial
 
 import pytest
 
@@ -26,10 +25,15 @@ from tests.cluster.clients.moving_in.organization import (
     OWNER,
     STAFF,
     WEB,
-    organization,
 )
-from tests.cluster.clients.moving_in.pull_requests import KINDS, ROUTE, attachments_among, build
+from tests.cluster.clients.moving_in.pull_requests import (
+    KINDS,
+    ROUTE,
+    attachments_among,
+    requests_among,
+)
 from tests.cluster.clients.moving_in.rights import WIKI, Server
+from tests.cluster.clients.moving_in.source import built
 from tests.support.cluster.fork_server import COMMAND
 from tests.support.cluster.harness import Cluster, git, refs_of, run
 from tests.support.fakes.hooks import HttpReceiver
@@ -49,42 +53,44 @@ GITEAS_MISTAKES = {(name, f"push {WIKI} refs/heads/main") for name in ("aude", "
 EVENTS = ("pull_request", "pull_request_review", "pull_request_review_comment", "issue_comment")
 
 
+@pytest.fixture(scope="module")
+def large():
+    need("ssh")
+    with built(PULLS, login_here) as source:
+        yield source
+
+
 @pytest.mark.timeout(900)
 def test_an_organization_with_one_pull_request_of_each_kind_moves_in(tmp_path):
-    move_in(tmp_path, len(KINDS), [OWNER, NAMESAKE, "rita", "cora"])
-
-
-@pytest.mark.in_no_share
-@pytest.mark.timeout(3600)
-def test_a_large_organization_moves_in(tmp_path):
-    move_in(tmp_path, PULLS, SIGNED_IN)
-
-
-@pytest.mark.in_no_share
-@pytest.mark.timeout(3600)
-def test_killing_the_import_at_each_kind_of_request_changes_nothing(tmp_path):
-    move_in(tmp_path, PULLS, SIGNED_IN, Killer())
-
-
-def move_in(folder, size, names, killer=None):
-    """Moves ``size`` pull requests. ``names`` are the people who then try their rights."""
     need("ssh")
-    program = shutil.which("gitea") or shutil.which("gitea", path=Path(sys.prefix, "gitea", "bin"))
-    if not program:
-        pytest.skip("Gitea is not installed; run: make gitea")
-    with ExitStack() as stack:
-        # Gitea's account could not enter a folder of pytest.
-        files = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        acme = stack.enter_context(organization(program, files))
-        build(acme, size)
-        pulls = {name: conversations.in_gitea(acme.admin, name, login_here) for name in (WEB, API)}
-        assert len(pulls[WEB]) == size
+    with built(len(KINDS), login_here) as source:
+        move_in(tmp_path, source, [OWNER, NAMESAKE, "rita", "cora"])
 
+
+@pytest.mark.in_no_share
+@pytest.mark.timeout(3600)
+def test_a_large_organization_moves_in(tmp_path, large):
+    move_in(tmp_path, large, SIGNED_IN)
+
+
+@pytest.mark.in_no_share
+@pytest.mark.timeout(7200)
+def test_killing_the_import_at_each_kind_of_request_changes_nothing(tmp_path, large):
+    move_in(tmp_path, large, SIGNED_IN, Killer())
+
+
+def move_in(folder, source, names, killer=None):
+    """``names`` are the people who then try their rights. They are the same for one source."""
+    size = source.size
+    pulls = deepcopy(source.pulls)
+    with ExitStack() as stack:
+        acme = stack.enter_context(source.running())
         site = Site(stack, folder / "cluster", acme, killer)
         site.plan()
         left_behind = site.move()["left_behind"]
         assert left_behind["issues"]["count"] == max(pulls[WEB]) + 1 - size
         assert left_behind["attachments"]["count"] == attachments_among(acme, size)
+        assert left_behind["review_requests"]["count"] == requests_among(acme, pulls[WEB])
         site.check_equal(pulls)
 
         changed = go_on_working(acme, size)
@@ -95,10 +101,29 @@ def move_in(folder, size, names, killer=None):
         site.check_that_nobody_was_told()
         site.check_that_approvals_do_not_count(pulls[WEB])
 
-        people = {name: acme[name] for name in names}
-        people |= {"anybody": acme.anybody, "a stranger": acme[OUTSIDER]}
-        old = Server(acme.admin, people, acme.server.ssh_port, files / "keys", folder / "old")
-        site.check_rights(names, old.abilities() - GITEAS_MISTAKES, old.code_owners())
+        with ThreadPoolExecutor(1) as pool:
+            here = pool.submit(site.rights, names)
+            source.rights = source.rights or rights_in_gitea(acme, names, folder / "old")
+        check_rights(here.result(), source.rights)
+
+
+def rights_in_gitea(acme, names, folder):
+    people = {name: acme[name] for name in names}
+    people |= {"anybody": acme.anybody, "a stranger": acme[OUTSIDER]}
+    old = Server(acme.admin, people, acme.server.ssh_port, acme.folder / "keys", folder)
+    return old.abilities() - GITEAS_MISTAKES, old.code_owners()
+
+
+def check_rights(here, there):
+    abilities, code_owners = there
+    found, found_owners = here
+    assert sorted(found - abilities) == []
+    assert sorted(abilities - found) == []
+    # In CODEOWNERS, the namesake's name now means the stranger, who has no role.
+    assert found_owners == {
+        folder: ([ACCOUNTS[name] for name in owners if name != NAMESAKE], teams)
+        for folder, (owners, teams) in code_owners.items()
+    }
 
 
 def login_here(login):
@@ -113,6 +138,7 @@ class Site:
         self.folder = folder
         self.acme = acme
         self.killer = killer
+        self._compared = {}
         self.receiver = stack.enter_context(HttpReceiver())
         self.mail = stack.enter_context(MailSink())
         settings = {
@@ -167,17 +193,26 @@ class Site:
         return ran.json()
 
     def check_equal(self, pulls):
+        """Every write of a pull request changes its entry in the list, at least in ``updated_at``.
+        So one is not read again if both that entry and the source's side are as before."""
         for repository, there in pulls.items():
-            here = conversations.in_cluster(self.admin, repository)
-            found = conversations.differences(there, here)
-            assert not found, "\n".join(found)
             refs = self._refs(self.admin, repository)
             assert refs == self._refs(self.acme.admin, repository)
-            for number, pull in there.items():
-                self._check_commits(repository, number, pull)
+            listed = self.admin.pages(f"/repos/{repository}/pulls", state="all")
+            assert sorted(each["number"] for each in listed) == sorted(there)
 
-    def _check_commits(self, repository, number, pull):
+            states = {each["number"]: (_own_part(each), there[each["number"]]) for each in listed}
+            earlier = self._compared.get(repository, {})
+            due = {each: there[each] for each in there if states[each] != earlier.get(each)}
+            here = conversations.in_cluster(self.admin, repository, due)
+            found = conversations.differences(due, here)
+            assert not found, "\n".join(found)
+            conversations.for_each(partial(self._check_commits, repository, there), due)
+            self._compared[repository] = states
+
+    def _check_commits(self, repository, pulls, number):
         """A merge leads to its pull request, and each reviewed commit has come along."""
+        pull = pulls[number]
         commits = f"/repos/{repository}/commits"
         if pull["merge_commit"]:
             found = self.admin.get(f"{commits}/{pull['merge_commit']}/pulls")
@@ -209,22 +244,18 @@ class Site:
         assert self[OWNER].request("PUT", f"{route}/merge", {}).status == 405
 
         self["rita"].call("POST", f"{route}/reviews", event="APPROVE")
+        if pulls[number]["author"].endswith("[imported]"):
+            assert self[OWNER].request("PUT", f"{route}/merge", {}).status == 405
+            self["colin"].call("POST", f"{route}/reviews", event="APPROVE")
         self[OWNER].call("PUT", f"{route}/merge", merge_method="merge")
         assert self._findings()["reviewed"] == 1
 
-    def check_rights(self, names, abilities, code_owners):
+    def rights(self, names):
         people = {name: self[name] for name in names}
         people |= {"anybody": self._client(""), "a stranger": self._client(self._tokens[NAMESAKE])}
         ssh_port = self.cluster.base_port + SSH_ABOVE
         new = Server(self.admin, people, ssh_port, self.acme.folder / "keys", self.folder / "new")
-        found = new.abilities()
-        assert sorted(found - abilities) == []
-        assert sorted(abilities - found) == []
-        # In CODEOWNERS, the namesake's name now means the stranger, who has no role.
-        assert new.code_owners() == {
-            folder: ([ACCOUNTS[name] for name in owners if name != NAMESAKE], teams)
-            for folder, (owners, teams) in code_owners.items()
-        }
+        return new.abilities(), new.code_owners()
 
     def _command(self, *options):
         owner = f"{self._source}/acme"
@@ -260,6 +291,11 @@ class Site:
         report = self.cluster.cli("repo", "reviews", WEB, "main", "--csv", ok=False)
         assert report.code == 1, report.said
         return Counter(row["finding"] for row in csv.DictReader(report.out.splitlines()))
+
+
+def _own_part(entry):
+    """Leaves out the repository, which the head and the base describe too."""
+    return entry | {end: (entry[end]["label"], entry[end]["sha"]) for end in ("head", "base")}
 
 
 def _is_approved(pull):
