@@ -23,7 +23,8 @@ from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
 from node.protocol.model.reserved_refs import without_candidates
 from node.records.access.protection.shown_refs import ShownRefs
-from node.records.access.state import AccessState
+from node.records.access.rules import Credential
+from node.service.facade import Service
 
 AGENT = f"agent=gitquorum/{__version__}".encode()
 
@@ -58,12 +59,17 @@ Lines = Callable[[Mapping[RefName, Ref], Sequence[RefName]], list[str]]
 
 
 async def prepared(
-    advertise: Callable[[Register], Iterator[bytes]], access: AccessState, register: Register
+    advertise: Callable[[Register], Iterator[bytes]],
+    service: Service,
+    register: Register,
+    by: Credential,
+    prefixes: Sequence[str] = (),
 ) -> Iterator[bytes]:
     """Calls ``advertise`` to list and sort the refs for a fetch.
     The call runs in a thread if the refs must be read from disk (N7)."""
     if register.refs.resident is register.refs:
-        return advertise(ShownRefs(access, register).for_listing())
+        unadvertised = await service.published.unadvertised_refs(register, by, prefixes)
+        return advertise(ShownRefs(service.access.state, register).for_listing(unadvertised))
     return await asyncio.to_thread(advertise, register)
 
 

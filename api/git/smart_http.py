@@ -201,9 +201,7 @@ class SmartHttp:
         else:
             register = await reads.to_fetch(self._service, exchange, name, fresh)
             pieces = await advertise.prepared(
-                lambda each: advertise.upload_pack_v0(each, head),
-                self._service.access.state,
-                register,
+                lambda each: advertise.upload_pack_v0(each, head), self._service, register, by
             )
         await send_pieces(exchange, f"application/x-{service}-advertisement".encode(), pieces)
 

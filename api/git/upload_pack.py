@@ -8,6 +8,7 @@ when the client disconnects.
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from functools import partial
 from http import HTTPStatus
 
 from api.git.advertise import ls_refs, prepared
@@ -106,8 +107,8 @@ async def answer_fetch(
             heads = await service.pulls.reader.head_refs(register, asked.pull_prefixes, by)
             withheld = await service.published.withheld(register, by, set(heads.values()))
             heads = {ref: oid for ref, oid in heads.items() if oid not in withheld}
-        access = service.access.state
-        pieces = await prepared(lambda each: ls_refs(each, asked, heads), access, register)
+        advertise = partial(ls_refs, asked=asked, computed=heads)
+        pieces = await prepared(advertise, service, register, by, asked.prefixes)
         await send_pieces(exchange, RESULT, pieces)
     else:
         objects = asked

@@ -59,7 +59,7 @@ async def branch(req: ApiRequest) -> Response:
     name = req.parts["ref"]
     ref = RefName(f"refs/heads/{name}")
     found = req.register.refs.get(ref)
-    if not found:
+    if not found or ref in await _withheld(req):
         if "/protection" in name:
             raise not_offered(req.request.scope["path"])
         raise problem("content-absent", "Branch not found")
@@ -97,10 +97,11 @@ async def tags(req: ApiRequest) -> Response:
 
 async def one(req: ApiRequest) -> Response:
     req.require_refs()
-    found = req.register.refs.get(_named(req))
-    if not found or _named(req).startswith(HIDDEN_PREFIX):
+    ref = _named(req)
+    found = req.register.refs.get(ref)
+    if not found or ref.startswith(HIDDEN_PREFIX) or ref in await _withheld(req):
         raise problem("content-absent", "Not Found")
-    return req.answer(await req.run("ref", refs=((_named(req), found.oid),)))
+    return req.answer(await req.run("ref", refs=((ref, found.oid),)))
 
 
 async def matching(req: ApiRequest, *, required: bool = False) -> Response:
@@ -161,6 +162,10 @@ def _named(req: ApiRequest) -> RefName:
     return RefName(f"refs/{req.parts.get('ref', '')}")
 
 
+async def _withheld(req: ApiRequest) -> set[RefName]:
+    return await req.service.published.withheld_refs(req.register, req.by)
+
+
 def rules_for(req: ApiRequest, ref: str) -> list[Rule]:
     """Returns the protection rules that cover a branch."""
     covering = []
@@ -206,10 +211,11 @@ async def _page(
 ) -> list[RefName]:
     """Returns one page of refs.
     Set ``is_slow`` if ``wanted`` matches patterns, which could block the event loop."""
+    withheld = await _withheld(req)
 
     def select() -> list[RefName]:
         return sorted(
-            filter(wanted, visible(req.register.refs)),
+            (ref for ref in visible(req.register.refs) if wanted(ref) and ref not in withheld),
             key=_version if newest_first else None,
             reverse=newest_first,
         )

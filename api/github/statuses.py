@@ -132,8 +132,13 @@ def _check_names_one_commit(word: str, commit: str) -> None:
 async def _is_known_commit(req: ApiRequest, oid: str) -> bool:
     """Whether the commit has a status or is the tip of a branch.
     This check covers most commits and needs no worker. A withheld commit is not known."""
-    if await statuses.has_statuses(req.service.metadata, req.register, oid):
-        return not await req.service.published.withheld(req.register, req.by, [oid])
+    has_statuses = await statuses.has_statuses(req.service.metadata, req.register, oid)
+    if not (has_statuses or _is_tip(req, oid)):
+        return False
+    return not await req.service.published.withheld(req.register, req.by, [oid])
+
+
+def _is_tip(req: ApiRequest, oid: str) -> bool:
     refs = req.register.refs
     return len(refs) <= INLINE_MAX and any(
         ref.oid == oid and name.startswith("refs/heads/") for name, ref in refs.items()

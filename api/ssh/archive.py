@@ -3,7 +3,7 @@ Git accepts only ref names as revisions, and options that read local files are r
 
 import re
 import zlib
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from contextlib import aclosing
 from http import HTTPStatus
 from typing import NamedTuple
@@ -16,13 +16,14 @@ from api.ssh.call import Call
 from node.common.ports.errors import FetchFailed
 from node.common.ports.object_reader import RemoteArchive
 from node.common.ports.stored import Stored
+from node.protocol.model.candidate_refs import is_candidate
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.register import Register
 from node.records.access.protection.shown_refs import ShownRefs
 from node.service.lfs.archive_formats import Form
 from node.service.lfs.archives import LEVEL, Reader
-from node.service.workers.revisions import resolve
+from node.service.workers.revisions import candidates, resolve
 
 _ARGUMENT = re.compile(
     rb"argument (?:--(?:format|prefix)(?:=[^\0]*)?|-[0-9vl]|--verbose|--list|--|[^-\0][^\0]*)"
@@ -65,13 +66,9 @@ async def archive(call: Call) -> None:
         if qualified := _qualified(ShownRefs(service.access.state, register), arguments):
             arguments = qualified
             request = _request(arguments)
-        named = (
-            resolve(word.partition(b":")[0].decode(errors="replace"), register.refs) or ""
-            for word in arguments
-        )
-        hidden = next((ref for ref in named if ref.startswith(HIDDEN_PREFIX)), "")
-        if hidden:  # git would not hide this ref
-            raise BadFetchRequest(f"no such ref: {hidden}")
+        withheld = await service.published.withheld_refs(register, call.by)
+        for word in arguments:
+            _require_shown(register, withheld, word.partition(b":")[0].decode(errors="replace"))
         conversion = await _needed_conversion(call, exchange, register, arguments)
         wanted = RemoteArchive(conversion.request if conversion else request, register)
 
@@ -90,6 +87,17 @@ async def archive(call: Call) -> None:
         except FetchFailed as broke:
             await call.channel.write([broke.answer])  # pass on git's own error message
             raise
+
+
+def _require_shown(register: Register, withheld: Collection[RefName], name: str) -> None:
+    """Git hides no ref here. It would also find a candidate that is newer than the register."""
+    ref = resolve(name, register.refs)
+    if ref is None:
+        ref = next(filter(is_candidate, candidates(name)), None)
+    elif not (ref.startswith(HIDDEN_PREFIX) or ref in withheld):
+        return
+    if ref:
+        raise BadFetchRequest(f"no such ref: {ref}")
 
 
 def _qualified(refs: ShownRefs, arguments: Sequence[bytes]) -> list[bytes] | None:

@@ -45,9 +45,10 @@ async def fetch_v0(call: Call) -> None:
     ssh_context = call.ssh_context
     channel = call.channel
     async with call.request("refs", kind="refs") as exchange:
-        register = await reads.to_fetch(ssh_context.service, exchange, call.name, call.fresh)
-        access = ssh_context.service.access.state
-        await channel.write(await advertise.prepared(advertise.upload_pack_v0, access, register))
+        service = ssh_context.service
+        register = await reads.to_fetch(service, exchange, call.name, call.fresh)
+        pieces = await advertise.prepared(advertise.upload_pack_v0, service, register, call.by)
+        await channel.write(pieces)
 
     if await channel.more(SILENT_S) and not channel.ends():
         async with call.request("clone") as exchange:

@@ -93,7 +93,7 @@ class GitServices:
             quotas=quotas,
         )
         self.pulls = PullStore(self.metadata.loader, access)
-        records = PublishedRecords(self.metadata, self.pulls, access)
+        self.published_records = records = PublishedRecords(self.metadata, self.pulls, access)
         self.published = PublishedObjects(storage.store.reader, self.contents, access, records)
 
         self.missing_files = MissingFiles(storage, self.contents, access)
@@ -202,6 +202,7 @@ class Administration:
             protector=git.protector,
             locks=git.locked_files,
             transitions=self.names.transitions,
+            published=git.published_records,
         )
         self.outposts = Scheduler(env, storage, cluster, for_outposts)
 

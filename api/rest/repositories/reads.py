@@ -194,7 +194,9 @@ class RepositoryRoutes(ServiceRoutes):
         if not incomplete:
             require_complete(register)
 
-        names = await self._ref_pages.names_after(register, after, limit + 1)
+        withheld = await self._service.published.withheld_refs(register, by(request))
+        stored = await self._ref_pages.names_after(register, after, limit + 1 + len(withheld))
+        names = [ref for ref in stored if ref not in withheld]
         following = write_cursor(names[limit - 1]) if len(names) > limit else None
         headers = read_headers(register, fresh.consistency)
         headers |= link_to_cursor(

@@ -6,6 +6,9 @@ no webhook events and no candidate, and the credentials of CI neither list nor f
 
 A release names one commit. Nothing else implies one, because an approval or an automatic merge can
 be given without naming the commit, and can outlast a push.
+
+A release is no publication. The candidates that contain a proposal are branches, which would reach
+every clone, so only the clients that report on them are told of them without asking.
 """
 
 from collections.abc import Callable
@@ -13,7 +16,7 @@ from functools import cache, partial
 
 from node.protocol.model.ids import RepoId
 from node.records.access.protection.reporters import named_reporters
-from node.records.access.rules import CLUSTER, Right, Who
+from node.records.access.rules import CLUSTER, Right, Who, right_of
 from node.records.access.state import AccessState
 from node.records.pulls import people
 from node.records.pulls.notes import Note
@@ -39,6 +42,13 @@ def hidden_from(access: AccessState, who: Who, repository: RepoId) -> IsHidden:
         return not people.is_among(access, login, [pull.proposal.author])
 
     return is_hidden
+
+
+def is_builder(access: AccessState, who: Who, repository: RepoId) -> bool:
+    """Whether the client has a kind of credential that CI usually gets, and may report statuses.
+    One that may only read is as likely to be a mirror's."""
+    may_report = right_of(access, who, repository) >= Right.WRITE
+    return may_report and _may_be_ci(access, who, repository)
 
 
 def _may_be_ci(access: AccessState, who: Who, repository: RepoId) -> bool:

@@ -50,6 +50,7 @@ from node.service.outposts.decisions import Ends, Push, Receipt, Verdict, compar
 from node.service.outposts.large_files import FileSync
 from node.service.outposts.ref_history import Move, Moves, last_pushes
 from node.service.outposts.salvage import Salvage, home_was_recovered
+from node.service.read.published import Records
 from node.service.read.reads import Consistency, Reads
 from node.service.repositories.transitions import Transitions
 from node.service.write.locked_files import LockedFiles
@@ -75,6 +76,7 @@ class ReconcilerServices:
     protector: Protector
     locks: LockedFiles
     transitions: Transitions
+    published: Records
 
 
 class CutOff(ReadUnavailable):
@@ -366,7 +368,9 @@ class Reconciler:
     async def _to_follow(self, ends: Ends, without: Collection[RefName] = ()) -> Push | None:
         """Returns the next push that copies home's ref values to the outpost. Deletions come first,
         as an old ref may block a new one. The ref that marks a repository as incomplete is created
-        before all other refs, and deleted after them."""
+        before all other refs, and deleted after them.
+
+        The candidates that contain a proposal stay at home, where the records identify them."""
 
         def rank(ref: RefName) -> int:
             exists = ref in ends.home.refs
@@ -377,7 +381,8 @@ class Reconciler:
         unequal = await self._unequal.update(
             lambda ref: not ends.values(ref).equal, ends.home.refs, ends.outpost.refs
         )
-        refs = await asyncio.to_thread(sorted, unequal.difference(without), key=rank)
+        proposed = await self._parts.published.proposed_candidates(ends.home)
+        refs = await asyncio.to_thread(sorted, unequal.difference(without, proposed), key=rank)
         left = iter(refs)
         while page := await self._verdicts.select(ends, left, self._page, Verdict.FOLLOW):
             push = ends.follow(page, self._verdicts.contains)

@@ -1,13 +1,14 @@
 """What pull requests and releases add to the objects that a guest may read."""
 
-from node.protocol.model.ids import Digest, Oid
+from node.protocol.model.candidate_refs import CANDIDATE_PREFIX, CandidateName
+from node.protocol.model.ids import Digest, Oid, RefName
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.service.access.authorizer import Access
 from node.service.metadata.commits import pointer_to
 from node.service.metadata.releases import read_releases, unreleased_files
 from node.service.metadata.store import MetadataStore
-from node.service.pulls.reads import head_tip
+from node.service.pulls.reads import head_tip, tip_of
 from node.service.pulls.store import CLOSED_REFS, OPEN_REFS, PullStore
 
 
@@ -53,6 +54,30 @@ class PublishedRecords:
             for each in summaries
             if each.proposal and each.state != "merged" and not each.is_removed
         }
+
+    async def proposed_candidates(self, register: Register) -> set[RefName]:
+        """A candidate contains those before it, and outlasts them until it is built again. So it is
+        free of proposals only if the candidates of other pull requests connect it to its base.
+
+        One without a marker is older than proposals, or is an outpost's copy of a free one."""
+        refs = register.refs
+        if CANDIDATE_PREFIX.removesuffix("/") not in refs.folders:
+            return set()
+        names = {ref: name for ref in refs if (name := CandidateName.parse(ref))}
+        doubtful = {ref for ref, name in names.items() if name.marker in refs}
+        of_branches = set[RefName]()
+        for ref in doubtful:
+            entry = await self._pulls.entry(register, names[ref].number)
+            if entry and not entry.summary.proposal:
+                of_branches.add(ref)
+
+        parents = {tip_of(register, name.base) for name in names.values()}
+        while True:
+            parents.update(refs[ref].oid for ref in names.keys() - doubtful)
+            connected = {ref for ref in of_branches & doubtful if names[ref].suffix in parents}
+            if not connected:
+                return doubtful
+            doubtful -= connected
 
     async def released_files(self, register: Register) -> set[Digest]:
         releases = await read_releases(self._metadata, register)

@@ -6,8 +6,9 @@ read them. So publishing a repository needs no work, and reveals no commit that 
 while its members can still restore such a commit. Every request that names an object by its ID must
 be checked here. The assets of draft releases are also withheld from members who may not push.
 
-An unmerged proposal is not published. A guest who has made one can read its objects, and so it may
-use none that the guest could not read before.
+An unmerged proposal is not published, and neither is a merge queue's candidate that contains one. A
+guest who has made a proposal can read its objects, and so it may use none that the guest could not
+read before.
 
 A node remembers the objects that it has found to be published, until the access records change. A
 clone therefore survives a force push between two of its requests.
@@ -25,13 +26,14 @@ from node.common.lru_cache import LruCache
 from node.common.ports.errors import PackRefused, ReadUnavailable
 from node.common.ports.object_reader import ObjectReader
 from node.common.ports.objects import Quarantine
-from node.protocol.model.ids import Digest, Oid, Position, RepoId
+from node.protocol.model.candidate_refs import CANDIDATE_PREFIX
+from node.protocol.model.ids import Digest, Oid, Position, RefName, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
-from node.records.access.rules import Credential, Right, right_of
-from node.records.pulls import allowance
+from node.records.access.rules import Credential, Right, right_of, sign_in_needed
+from node.records.pulls import allowance, building
 from node.records.pulls.records import Comment
 from node.service.access.authorizer import Access
 from node.service.read.contents import RepositoryContents
@@ -53,6 +55,10 @@ class Records(Protocol):
         """Returns the heads of everybody's unmerged proposals."""
         ...
 
+    async def proposed_candidates(self, register: Register) -> set[RefName]:
+        """Returns the candidates of merge queues that may contain an unmerged proposal."""
+        ...
+
     async def released_files(self, register: Register) -> Collection[Digest]: ...
 
     async def unreleased_files(self, register: Register) -> Collection[Digest]: ...
@@ -69,7 +75,7 @@ class _Known:
         self.published = set[str]()
         self.position: Position | None = None
         self.tips = frozenset[Oid]()
-        """The values of the visible refs at ``position``."""
+        """The values of the published refs at ``position``."""
         self.others = dict[str, bool | None]()
         """The verdicts that hold only at ``position``: false, or ``None`` for an absent object."""
 
@@ -115,8 +121,33 @@ class PublishedObjects:
             verdicts |= await self._search(register, unpublished, own, with_pulls=False)
         return {name for name, is_readable in verdicts.items() if not is_readable} - own
 
+    async def withheld_refs(self, register: Register, by: Credential) -> set[RefName]:
+        """Returns the branches that must appear absent to this client."""
+        refs = await self._records.proposed_candidates(register)
+        return refs if refs and self._access.is_guest(by, register.repository) else set()
+
+    async def unadvertised_refs(
+        self, register: Register, by: Credential, prefixes: Sequence[str] = ()
+    ) -> set[RefName]:
+        """Returns the branches of which a fetch with these prefixes is not told, so that a clone
+        gets no proposal. CI is told of all, because Buildbot begins with ``git clone --branch``.
+
+        Raises ``AccessRefused`` if an anonymous client asks for one by its name. Git sends no
+        credential to a public repository until it is refused."""
+        repository = register.repository
+        refs = await self._records.proposed_candidates(register)
+        if by == Credential() and not (self._access.open or refs.isdisjoint(prefixes)):
+            raise sign_in_needed("this candidate may contain an unmerged proposal")
+        if not refs or self._access.is_guest(by, repository):
+            return refs
+        who = self._access.judge(by, Right.FETCH, repository).who
+        if self._access.open or building.is_builder(self._access.state, who, repository):
+            return set()
+        named = tuple(each for each in prefixes if each.startswith(CANDIDATE_PREFIX))
+        return {ref for ref in refs if not ref.startswith(named)}
+
     async def is_on_ref(self, register: Register, commit: Oid) -> bool:
-        """Whether a visible ref reaches the commit."""
+        """Whether a published ref reaches the commit."""
         tips = (await self._known_at(register)).tips
         if commit in tips:
             return True
@@ -284,10 +315,11 @@ class PublishedObjects:
         known = self._known.get(key) or _Known()
         if known.position == register.position:
             return known
+        unpublished = await self._records.proposed_candidates(register)
         if len(register.refs) > REFS_INLINE_MAX:
-            tips = await asyncio.to_thread(_tips_of, register)
+            tips = await asyncio.to_thread(_tips_of, register, unpublished)
         else:
-            tips = _tips_of(register)
+            tips = _tips_of(register, unpublished)
         known.position = register.position
         known.tips = tips
         known.others = {}
@@ -313,6 +345,10 @@ def _unquoted(comment: Comment, commits: set[str]) -> Comment:
     return replace(comment, anchor=replace(anchor, hunk=""))
 
 
-def _tips_of(register: Register) -> frozenset[Oid]:
-    refs = (ref for name, ref in register.refs.items() if not name.startswith(HIDDEN_PREFIX))
+def _tips_of(register: Register, unpublished: Collection[RefName]) -> frozenset[Oid]:
+    refs = (
+        ref
+        for name, ref in register.refs.items()
+        if not (name.startswith(HIDDEN_PREFIX) or name in unpublished)
+    )
     return frozenset(oid for ref in refs for oid in (ref.oid, ref.peeled) if oid)

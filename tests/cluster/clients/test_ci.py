@@ -258,12 +258,13 @@ def test_buildbot_builds_a_proposal_only_after_its_release_and_then_its_candidat
     team.stack.enter_context(buildbot(team, "requests"))
     team.run(team.block("--strict --status"))
     rita = team.cluster.cli("user", "add", "rita", "--json").json()["token"]
-    team.run("gitquorum repo grant acme/web rita read")
+    team.run("gitquorum repo grant acme/web rita read && gitquorum repo edit acme/web --public")
     ran = team.folder / "ran"
     ran.touch()
 
     def propose(word):
-        team.commit(f"echo {word} >>{ran}")
+        """The build leaves no clone behind, so the next one is like a new worker's."""
+        team.commit(f"echo {word} >>{ran}; rm -rf .git")
         as_rita = (
             "-c",
             "http.extraHeader=",

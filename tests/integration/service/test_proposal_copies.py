@@ -96,8 +96,7 @@ async def test_a_push_mirror_gets_neither_a_proposal_nor_its_candidate(
         assert set(theirs.refs) == {"refs/heads/main", "refs/heads/later"}
         assert not theirs.files
         assert not any([await fetches(target, each) for each in (head, candidate)])
-        # CI may fetch the candidate without a credential.
-        assert await fetches(Api(here), candidate)
+        assert not await fetches(Api(here), candidate)
 
         await queue.report(candidate)
         await queue.landed(1)

@@ -8,7 +8,7 @@ reach it by its full name.
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import cached_property
 
@@ -53,12 +53,13 @@ class ShownRefs:
         could_hide = re.compile(f"(?!{_BRANCHES})(?:{prefixes})(?:{names})").match
         return list(filter(self._branches_of, filter(could_hide, self.register.refs)))
 
-    def for_listing(self) -> Register:
-        """Returns the register without the withheld refs. It does not match what is stored."""
-        withheld = self.withheld()
-        if not withheld:
+    def for_listing(self, others: Iterable[RefName] = ()) -> Register:
+        """Returns the register without the withheld refs and these others.
+        It does not match what is stored."""
+        omitted = [*self.withheld(), *others]
+        if not omitted:
             return self.register
-        return replace(self.register, refs=self.register.refs.changed(dict.fromkeys(withheld)))
+        return replace(self.register, refs=self.register.refs.changed(dict.fromkeys(omitted)))
 
     def _is_withheld(self, ref: RefName) -> bool:
         refs = self.register.refs
