@@ -33,8 +33,9 @@ async def propose(service: Service, push: PushRequest, by: Credential, site_url:
     if region := region_of(push.name):
         return Proposed(
             _refused(push.commands, f"the outpost {region} takes no proposals"),
-            "Push a branch instead, or send this push to the home region over HTTP:\n"
-            f"  git -c 'http.extraHeader={CONSISTENCY_HEADER}: linearizable' push …",
+            "Push a branch instead, or send this push to the home region, over HTTP or SSH:\n"
+            f"  git -c 'http.extraHeader={CONSISTENCY_HEADER}: linearizable' push …\n"
+            "  git push --receive-pack='git-receive-pack --home' …",
         )
     try:
         written = await service.pulls.proposals.push(Caller(push.name, by), push)

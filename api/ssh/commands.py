@@ -27,8 +27,10 @@ NOT_AVAILABLE = 127
 """The exit code that a shell uses for an unknown command."""
 
 _GIT = re.compile(
-    r"""git[- ](upload-pack|receive-pack|upload-archive) (['"]?)/?([^'"]*?)(?:\.git)?/?\2"""
+    r"git[- ](upload-pack|receive-pack|upload-archive)( --home)? "
+    r"""(['"]?)/?([^'"]*?)(?:\.git)?/?\3"""
 )
+"""SSH has no headers, so ``--home`` is how a client passes by its region's outpost."""
 _GIT_RIGHTS = {
     "upload-pack": Right.FETCH,
     "receive-pack": Right.PROPOSE,
@@ -81,8 +83,8 @@ async def execute(
     if ssh_context.list_gate and not await ssh_context.list_gate.admits():
         raise Failed(REFUSAL)
     if found := _GIT.fullmatch(command.line):
-        program, _, path = found.groups()
-        name = await _name(ssh_context, by, path, _GIT_RIGHTS[program])
+        program, home, _, path = found.groups()
+        name = await _name(ssh_context, by, path, _GIT_RIGHTS[program], at_home=bool(home))
         call = Call(ssh_context, channel, by, f"git-{program}", _GIT_RIGHTS[program], name)
         hint = await _git(call, command.protocol)
         # Only an authorized command gets this far.
@@ -125,11 +127,13 @@ async def _ticket(call: Call, direction: str) -> None:
         await call.channel.write([msgspec.json.encode(link)])
 
 
-async def _name(ssh_context: SshContext, by: Credential, path: str, right: Right) -> RepositoryName:
+async def _name(
+    ssh_context: SshContext, by: Credential, path: str, right: Right, *, at_home: bool = False
+) -> RepositoryName:
     try:
         access = ssh_context.service.access
         resolved = await access.resolve(RepositoryName.parse(path), by)
-        return nearest_for(access, resolved, {"headers": ()}, by, right)
+        return resolved if at_home else nearest_for(access, resolved, {"headers": ()}, by, right)
     except BadRepositoryName as error:
         raise Failed(not_found(str(error))) from error
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from functools import partial
 
 import pytest
 
@@ -91,7 +92,8 @@ async def test_a_reader_proposes_through_a_node_without_a_copy(tmp_path):
 
 @pytest.mark.long
 async def test_a_proposal_goes_home_from_a_region_with_an_outpost(tmp_path):
-    async with world(tmp_path) as w:
+    settings = {"ssh_port": free_port_range(1), "ssh_host_keys": tmp_path / "key"}
+    async with world(tmp_path, **settings) as w:
         w.tokens["rita"] = (await w.site.account("rita")).token
         await w.site.edit({WEB: {"grants": {"rita": "read"}}})
         await w.add_outpost()
@@ -110,6 +112,15 @@ async def test_a_proposal_goes_home_from_a_region_with_an_outpost(tmp_path):
         assert (
             "Opened pull request #2" in (await bob.git("-c", option, "push", "origin", refspec)).err
         )
+
+        async with ssh_port(w.site, far) as base:
+            url = f"{base}/{WEB}.git"
+            over_ssh = partial(bob.git, GIT_SSH_COMMAND=ssh_command(tmp_path))
+            refused = (await over_ssh("push", url, refspec, ok=False)).err
+            program = refused.partition("--receive-pack='")[2].partition("'")[0]
+            opened = await over_ssh("push", f"--receive-pack={program}", url, refspec)
+            assert "Opened pull request #3" in opened.err
+            await over_ssh("fetch", "--upload-pack=git-upload-pack --home", url, "pull/1/head")
         assert await w.equal() == {"refs/heads/main": w.first}
 
         merged = await w.call(far, "PUT", f"/api/v3/repos/{WEB}/pulls/1/merge", b"{}")
