@@ -269,7 +269,7 @@ class PullReader:
             for each in await self.open_summaries(register)
             if (tip := head_tip(register, each)) and not is_held(each)
         }
-        numbers = filter(None, map(_number_in, prefixes))
+        numbers = filter(None, map(number_in, prefixes))
         for number in list(numbers)[:NUMBERS_LISTED_MAX]:
             entry = await self.store.entry(register, number)
             if entry is None or entry.summary.is_removed or not entry.summary.head_oid.strip("0"):
@@ -466,7 +466,8 @@ def _updated(pushed_ms: Mapping[int, int], summary: Summary) -> tuple[int, ...]:
     return pushed_ms.get(summary.number, summary.updated_ms), summary.number
 
 
-def _number_in(prefix: str) -> int | None:
+def number_in(prefix: str) -> int | None:
+    """Returns the number in ``refs/pull/N/``, if the name begins like that."""
     digits, slash, _ = prefix.removeprefix(PULL_REF_PREFIX).partition("/")
     is_number = digits.isascii() and digits.isdigit() and len(digits) <= len(str(NUMBER_MAX))
     return int(digits) if slash and is_number else None

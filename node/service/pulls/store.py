@@ -178,10 +178,17 @@ class PullStore:
         indexes = await self._read(register, _tips(register, refs), tuple[Summary, ...])
         return [summaries for summaries, _ in indexes]
 
-    async def open_on(self, register: Register, heads: Set[str]) -> list[Summary]:
-        """Returns the open pull requests of these branches, with their bases as stored."""
-        indexes = await self.indexes(register, OPEN_REFS)
-        return [each for summaries in indexes for each in summaries if each.branch in heads]
+    async def open_on(
+        self, register: Register, heads: Set[str], numbers: Set[int] = frozenset()
+    ) -> list[Summary]:
+        """Returns the open pull requests with these branches or numbers, with their bases as
+        stored. Every push calls it, so the loop makes no function call."""
+        return [
+            each
+            for summaries in await self.indexes(register, OPEN_REFS)
+            for each in summaries
+            if each.head in heads or each.number in numbers
+        ]
 
     async def entry(self, register: Register, number: int) -> Entry | None:
         for ref in (open_ref(number), closed_ref(number)):

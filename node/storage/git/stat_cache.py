@@ -111,8 +111,14 @@ class StatCache:
                 stat_entry = self._known[name] = _StatEntry({})
                 self._note(stat_entry, dict(_files(folder)))
             self._known.move_to_end(name)
-            files = list((dict.fromkeys(ALWAYS, GONE) | stat_entry.files).items())
+            cached = dict.fromkeys(ALWAYS, GONE) | stat_entry.files
             written = stat_entry.written
+        # Git cannot see a pack without an index, and a busy repository has thousands of those (K4).
+        files = [
+            (file, known)
+            for file, known in cached.items()
+            if not file.endswith(".pack") or f"{file.removesuffix('.pack')}.idx" in cached
+        ]
         base = f"{folder}{os.sep}"
         touched = {}
         for file, known in files:

@@ -27,7 +27,7 @@ from node.records.pulls.records import Pull
 from node.records.pulls.review_requests import with_owners
 from node.service.access.authorizer import Access
 from node.service.pulls.copies import copied_by
-from node.service.pulls.reads import PullReader
+from node.service.pulls.reads import PullReader, number_in
 from node.service.pulls.store import OPEN_REFS, StoredPull
 from node.service.pulls.writes import Attempt, Caller, CommitsFor, PullWriter
 from node.service.read.reads import Consistency, Reads
@@ -151,9 +151,11 @@ class OwnerRequests:
     ) -> set[_Branch]:
         """Returns the branches that need another attempt."""
         name = RepositoryName.parse(repository)
+        heads = {each.ref.removeprefix("refs/heads/") for each in branches}
+        numbers = {number for each in branches if (number := number_in(each.ref))}
         try:
             register = await self._reads.read(name, Consistency.LOCAL, version)
-            summaries = await self._reader.open_summaries(register)
+            summaries = await self._reader.store.open_on(register, heads, numbers)
         except RepositoryAbsent:
             return set()
         except NodeError:

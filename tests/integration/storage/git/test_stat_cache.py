@@ -36,6 +36,23 @@ async def test_a_repository_that_this_process_has_created_is_watched_from_the_st
     assert set((await objects.checker.suspicion(value.name)).files) == {file}
 
 
+def test_a_pack_is_compared_only_while_it_has_an_index(tmp_path: Path) -> None:
+    (tmp_path / "objects/pack").mkdir(parents=True)
+    pack = tmp_path / "objects/pack/pack-1.pack"
+    index = pack.with_suffix(".idx")
+    cache = StatCache()
+    cache.created("name", tmp_path)
+    compared = cache.suspicion("name", tmp_path).compared
+    pack.write_text("hidden")
+    cache.wrote("name", tmp_path, [str(pack)])
+    emptied(pack)
+    assert cache.suspicion("name", tmp_path).compared == compared
+
+    index.write_text("shown again")
+    cache.wrote("name", tmp_path, [str(index)])
+    assert set(cache.suspicion("name", tmp_path).files) == {"objects/pack/pack-1.pack"}
+
+
 async def test_writes_by_the_node_itself_are_not_reported(objects: DiskObjects) -> None:
     value = await filled(objects)
     await trusted(objects, value.name)
