@@ -4,12 +4,13 @@ from msgspec.structs import replace
 
 from node.records.access.protection import protect
 from node.records.access.protection.shown_refs import ShownRefs
-from node.records.pulls import people, queue, requirements, unanswered
+from node.records.pulls import building, people, queue, requirements, unanswered
 from node.records.pulls.owners.approvals import Owners
 from node.service.pulls import merging, reads, requests, reviews, suggestions, writes
 from node.service.pulls.approvals import former_bases, pushers
 from node.service.pulls.approvals.makers import CredentialMakers
 from node.service.pulls.approvals.readings import Readings
+from node.service.pulls.proposals import Proposals
 from node.service.pulls.queue.intent_checks import IntentChecks
 from node.service.workers.pulls.commits import WorkerCommits
 from node.service.write import pusher
@@ -315,6 +316,18 @@ _BUGS = (
         "offer_a_proposal",
         "A release for building does not carry over to a later push.",
         replaced(reads, "is_held", lambda pull: bool(pull.proposal and not pull.proposal.released)),
+    ),
+    _bug(
+        "proposal-written-twice",
+        "offer_a_proposal",
+        "A late copy of a push to a proposal writes nothing (D2).",
+        rewritten(Proposals, "push", ("request.arrival and request.arrival.from_git", "False")),
+    ),
+    _bug(
+        "clone-gets-candidate",
+        "offer_a_proposal",
+        "A clone gets no candidate that contains a proposal.",
+        replaced(building, "is_builder", lambda *_: True),
     ),
     _bug(
         "imported-verdict",

@@ -142,10 +142,21 @@ class MergeQueue:
                 self._check_ending(request, pull)
             self._forget(request)
 
-        branches = await self.s.git.branches(self.s.team.ada)
-        found = {name: tip for name, tip in branches.items() if name.startswith(CANDIDATES)}
+        listed = await self.s.team.ada.get(f"git/matching-refs/heads/{CANDIDATES}")
+        found = {each["ref"].removeprefix("refs/heads/"): each["object"]["sha"] for each in listed}
         named = {each.branch: each.commit for each in self.candidates}
         require(found == named, f"the candidates' branches are {named}, not {found}")
+        await self._check_clone()
+
+    async def _check_clone(self):
+        git = self.s.git
+        intents = (pull.intent for pull in self._records.values() if pull.proposal)
+        for candidate in (each.candidate for each in intents if each and each.candidate):
+            branches = await git.branches(self.s.team.ada)
+            tips = (tip for name, tip in branches.items() if name.startswith(CANDIDATES))
+            is_cloned = any(git.contains(tip, candidate.commit) for tip in tips)
+            require(not is_cloned, "a clone gets no candidate that contains a proposal")
+            self.s.counts["proposal: has a candidate"] += 1
 
     def _forget(self, request):
         self.wishes.pop(request, None)

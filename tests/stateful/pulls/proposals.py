@@ -4,10 +4,14 @@ For the model, a proposal is a request whose branch the server must never show. 
 promise must hold as for any other request. Each proposal is merged or closed within its step,
 because the other steps expect a branch. The first two seeds leave this step out.
 
+Git may send a push twice, so a late copy follows each later push, and the proposal's end.
+
 Some proposals come from an import, whose verdicts the model ignores.
 """
 
+import copy
 import random
+from functools import partial
 
 from node.records.pulls.source_pulls import Person
 from tests.stateful.pulls.model import MAIN
@@ -30,6 +34,8 @@ SITUATIONS = (
     "proposal: released",
     "proposal: pushed after its release",
     "proposal: waits for a release",
+    "proposal: has a candidate",
+    "proposal: a late copy of a push",
     *(f"proposal: its author cannot {what}" for what in ("release", "report", "merge")),
 )
 
@@ -45,6 +51,8 @@ class Proposals:
         self.request = None
         self.commits = []
         """The heads that the present proposal has had."""
+        self.pushes = []
+        """The pushes to it, each of which can be sent again."""
         self.released = None
 
     async def take_a_step(self):
@@ -82,6 +90,7 @@ class Proposals:
         self.count += 1
         author = self.random.choice([each for each in s.model.people if not each.is_disabled])
         self.commits = []
+        self.pushes = []
         self.released = None
         if self.imports.random() < self.imported_share:
             await self._import(author)
@@ -143,12 +152,29 @@ class Proposals:
         before = await s.git.refs(s.team.ada)
         ref = {f"{MAIN}/topic-{self.count}": commit}
         known = {MAIN: s.model.tips[MAIN]}
-        refusal = await s.git.push(s.apis[author], ref, known, prefix="refs/for/")
+        as_git = copy.copy(s.apis[author])
+        as_git.headers = as_git.headers | {"User-Agent": "git/2.50.0"}
+        push = partial(s.git.push, as_git, ref, known, "refs/for/", ["force-push"])
+        refusal = await push()
         s.trace.append(f"  {author.login}: propose {commit} -> {refusal!r}")
         require(not refusal, "whoever can read can propose")
         require(await s.git.refs(s.team.ada) == before, "a proposal changes no ref of a clone")
         s.model.move(self._name, commit, author)
         self.commits.append(commit)
+        if self.pushes:
+            await self._repeat(self.pushes[-1])
+        self.pushes.append(push)
+
+    async def _repeat(self, push):
+        s = self.s
+        before = await s.team.ada.get("pulls?state=all&per_page=1")
+        answer = await push()
+        s.trace.append(f"  a late copy of a push -> {answer!r}")
+        after = await s.team.ada.get("pulls?state=all&per_page=1")
+        heads = [(each["number"], each["head"]["sha"]) for each in (*before, *after)]
+        require(heads[0] == heads[1], "a late copy of a push opens and moves no proposal")
+        require(answer, "a late copy of a push does not report a success that is past")
+        s.counts["proposal: a late copy of a push"] += 1
 
     async def _push(self):
         if self.released == self._head:
@@ -243,6 +269,8 @@ class Proposals:
             path = f"pulls/{request.number}"
             await s.send(request.author, "PATCH", path, {"state": "closed"}, must=True)
             request.state = "closed"
+        if self.pushes:
+            await self._repeat(self.pushes[-1])
         if s.queue:
             await s.queue.check()
         s.model.requests.remove(request)

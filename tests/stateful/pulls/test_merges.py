@@ -25,8 +25,8 @@ async def test_an_applied_suggestion_cannot_get_round_the_rules_about_approvals(
 @pytest.mark.long
 async def test_a_proposal_needs_a_second_person_and_is_built_only_after_its_release(tmp_path):
     counts = await run(tmp_path, seed=3, count=20, favored="offer_a_proposal")
-    for situation in ("proposal: landed", "proposal: released", "proposal: waits for a release"):
-        assert counts[situation], counts
+    for situation in ("landed", "released", "waits for a release", "a late copy of a push"):
+        assert counts[f"proposal: {situation}"], counts
 
 
 @pytest.mark.long
