@@ -40,7 +40,7 @@ from node.service.read.reads import Consistency, Reads
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.command import Command, PushRequest
 from node.service.write.hook_output import HookOutput
-from node.service.write.push import Received
+from node.service.write.received import Received
 
 VERSIONS_PER_PAGE = 20_000
 COMMITS_MAX = 20_000

@@ -55,7 +55,8 @@ from node.service.read.reads import Consistency, Reads
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.command import Command, CopySearch, PushRequest
 from node.service.write.hook_output import HookOutput
-from node.service.write.push import Received, as_stream
+from node.service.write.push import as_stream
+from node.service.write.received import Received
 
 
 @dataclass(frozen=True, slots=True)

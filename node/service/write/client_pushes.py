@@ -39,8 +39,9 @@ from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Arrival, Command, CopySearch, PushRequest, Refusals
 from node.service.write.proposal_pushes import ImportPusher, ProposalPusher
 from node.service.write.protection import ProtectionVerdict, Protector, StatusRequirement
-from node.service.write.push import Pushes, Received
+from node.service.write.push import Pushes
 from node.service.write.pusher import ClientPusher, Pusher
+from node.service.write.received import Received
 from node.service.write.request import Admit
 from node.service.write.restores import RESTORED_PACK_BYTES, continues_restore, is_from_backup
 from node.service.write.revalidation import Revalidation

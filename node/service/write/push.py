@@ -15,7 +15,7 @@ The modules for ``receive``, ``examine`` and ``complete`` are in ``storage/git/r
 
 The ``Pusher`` says which refs the sender may name, and which rules and quotas apply to it.
 
-A push to a proposal stops before ``submit``, and its packs join a record's write (``receive``).
+A push to a proposal stops before ``submit``, and its packs join a record's write (``received.py``).
 
 If a step refuses a command, the other commands continue, unless the push is atomic. Before
 ``submit``, nothing is visible or sent. A push whose client leaves is dropped, unless it has been
@@ -25,9 +25,9 @@ The right to push is checked before anything is read from the client; after ``re
 client can prolong; when the push gets a write slot; and every second after that (``queued.py``).
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence, Set
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 
 from node.cluster.repair.read_repair import ReadRepair
@@ -49,12 +49,12 @@ from node.common.ports.objects import EMPTY_PACK, Quarantine
 from node.common.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, PackRef, RefUpdate, Request
-from node.protocol.model.ids import Digest, Oid, RefName, TxnId
+from node.protocol.model.ids import Digest, TxnId
 from node.protocol.model.judged_locks import JudgedLocks
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
-from node.protocol.model.register import Register, other_format
+from node.protocol.model.register import other_format
 from node.protocol.repack import size_of
 from node.protocol.transit import carried
 from node.protocol.unset import UNSET
@@ -72,9 +72,11 @@ from node.service.write.lfs_pointers import (
     warning,
 )
 from node.service.write.locked_files import LockedFiles, may_change_files
+from node.service.write.push_state import PushState, inline_bytes_of
 from node.service.write.pusher import Pusher
 from node.service.write.quotas import QuotaService
-from node.service.write.request import Staged, WriteRequest, aborted, new_header
+from node.service.write.received import Received
+from node.service.write.request import WriteRequest, aborted, new_header
 from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Writes
 
@@ -85,43 +87,6 @@ peers inline: the size of git's output does (O1)."""
 
 BeforePush = Callable[[RepositoryName, Sequence[RefUpdate]], Awaitable[None]]
 """Learns of the updates that the rules allow. If it raises ``NodeError``, the push is aborted."""
-
-
-@dataclass(slots=True)
-class _Push:
-    """The state of one push. Each step of ``Pushes`` updates it."""
-
-    request: PushRequest
-    pusher: Pusher
-    revalidation: Revalidation
-    txn: TxnId
-    updates: Sequence[RefUpdate]
-    """The ref updates that have passed all checks so far."""
-    refusals: Refusals
-    watch: Stopwatch
-    object_format: ObjectFormat
-    head: RefName | None = None
-    """The default branch at the time when the protection rules were applied."""
-    judged_locks: JudgedLocks | None = None
-    """The locks that this node knew before it checked the updates (L11)."""
-    deleted_at_version: int = 0
-    """The value of ``Register.deleted_at_version`` when the pack was validated.
-    A later deletion voids the validation."""
-    marked: int = 0
-    """The value of ``Register.marked`` when the pack was validated (K3)."""
-    dropped: int = 0
-    """The value of ``Register.dropped`` when the pack was validated (L5)."""
-    has_files: bool = False
-    """Whether the repository has ever stored a large file."""
-    may_use_garbage: bool = False
-    """Whether git may have validated the pack against objects that a GC will remove."""
-    lacking: Set[Digest] = frozenset()
-    """The large files that the push points to, and that the repository lacks."""
-
-    def checked_against(self, register: Register) -> None:
-        self.marked = register.marked
-        self.dropped = register.dropped
-        self.has_files = register.files.count + register.dropped > 0
 
 
 class Pushes:
@@ -192,7 +157,7 @@ class Pushes:
                 raise _as_error(_rejected(push.txn, push.refusals))
             yield Received(push, quarantine, partial(self._stage_received, push, quarantine))
 
-    async def _stage_received(self, push: _Push, quarantine: Quarantine) -> None:
+    async def _stage_received(self, push: PushState, quarantine: Quarantine) -> None:
         refused = await self._check_objects(push, quarantine)
         if refused:
             raise _as_error(refused)
@@ -201,7 +166,7 @@ class Pushes:
         if push.lacking:
             push.request.say(warning(push.lacking))
 
-    async def _begin(self, request: PushRequest, pusher: Pusher) -> _Push | Outcome:
+    async def _begin(self, request: PushRequest, pusher: Pusher) -> PushState | Outcome:
         """Takes the steps before the pack is read. Returns the push's state, or a refusal."""
         txn = request.txn or self._env.entropy.txn_id()
         updates, refusals = pusher.select(request.commands)
@@ -216,7 +181,7 @@ class Pushes:
             object_format = updates[0].object_format
         else:
             object_format = ObjectFormat.of(request.stores or "")
-        push = _Push(
+        push = PushState(
             request=request,
             pusher=pusher,
             revalidation=revalidation,
@@ -236,7 +201,7 @@ class Pushes:
         return push
 
     @asynccontextmanager
-    async def _examined(self, push: _Push) -> AsyncIterator[Quarantine]:
+    async def _examined(self, push: PushState) -> AsyncIterator[Quarantine]:
         request = push.request
         pusher = push.pusher
         try:
@@ -262,7 +227,7 @@ class Pushes:
             raise DiskFull("disk full: this node accepts no pushes until there is free space")
         return replica
 
-    async def _refuses_format(self, push: _Push) -> str:
+    async def _refuses_format(self, push: PushState) -> str:
         """Returns the reason for refusing the push's object format, or an empty string."""
         name = push.request.name
         register = (await self._replicas.get(name.key)).register
@@ -273,7 +238,7 @@ class Pushes:
             return other_format(register.object_format, push.object_format)
         return ""
 
-    async def _receive(self, push: _Push) -> Quarantine:
+    async def _receive(self, push: PushState) -> Quarantine:
         """Receives the pack. Only a buffered pack can be validated twice, so the node catches up
         before it streams a pack."""
         pack = push.request.pack
@@ -296,7 +261,7 @@ class Pushes:
         return await self._quarantine(push, start, None)
 
     async def _quarantine(
-        self, push: _Push, start: bytes, rest: AsyncIterator[bytes] | None
+        self, push: PushState, start: bytes, rest: AsyncIterator[bytes] | None
     ) -> Quarantine:
         name = push.request.name
         shallow = push.request.shallow
@@ -320,7 +285,7 @@ class Pushes:
             client=client_of(push.pusher.actor),
         )
 
-    async def _write_out(self, push: _Push) -> None:
+    async def _write_out(self, push: PushState) -> None:
         """Writes the repository's objects to disk, because git is about to read them (F2)."""
         replica = await self._replicas.get(push.request.name.key)
         await push.revalidation.write_objects(replica)
@@ -332,7 +297,7 @@ class Pushes:
         if not await replica.is_collected():
             push.may_use_garbage = True
 
-    async def _examine(self, push: _Push, quarantine: Quarantine) -> None:
+    async def _examine(self, push: PushState, quarantine: Quarantine) -> None:
         """Refuses each update whose new value is invalid, or which violates a rule or a lock."""
         fitting, faults = await quarantine.examine(push.updates)
         if faults and await push.revalidation.recover_from("; ".join(faults.values())):
@@ -356,14 +321,14 @@ class Pushes:
             await self._respect_locks(push, quarantine)
 
     async def _note_locks(
-        self, push: _Push, updates: Sequence[RefUpdate], slots: set[int] | None = None
+        self, push: PushState, updates: Sequence[RefUpdate], slots: set[int] | None = None
     ) -> None:
         pusher = push.pusher
         if (pusher.obeys_locks or pusher.checks_locks) and any(map(may_change_files, updates)):
             replica = await self._replicas.get(push.request.name.key)
             push.judged_locks = JudgedLocks.of(replica.register.locks, slots)
 
-    async def _respect_locks(self, push: _Push, quarantine: Quarantine) -> None:
+    async def _respect_locks(self, push: PushState, quarantine: Quarantine) -> None:
         refusals = await self._locks.refusals(
             push.request.name.key,
             push.pusher.actor,
@@ -375,7 +340,7 @@ class Pushes:
         push.updates = [update for update in push.updates if update.ref not in refusals]
         push.refusals |= refusals
 
-    async def _decide_within_quotas(self, push: _Push, quarantine: Quarantine) -> Outcome:
+    async def _decide_within_quotas(self, push: PushState, quarantine: Quarantine) -> Outcome:
         """Reserves quota and submits the push.
         If the pack exceeds a quota, only the push's ref deletions are submitted."""
         size_bytes = sum(map(size_of, quarantine.packs))
@@ -394,7 +359,7 @@ class Pushes:
         with reservation:
             return await self._decide(push, quarantine)
 
-    async def _decide(self, push: _Push, quarantine: Quarantine) -> Outcome:
+    async def _decide(self, push: PushState, quarantine: Quarantine) -> Outcome:
         """Submits the updates that have passed, and adds the earlier refusals to their outcome."""
         prepared = await self._prepare(push, quarantine)
         if isinstance(prepared, Outcome):
@@ -411,7 +376,7 @@ class Pushes:
                 await self._writes.amend(outcome.txn, outcome)
         return outcome
 
-    async def _prepare(self, push: _Push, quarantine: Quarantine) -> WriteRequest | Outcome:
+    async def _prepare(self, push: PushState, quarantine: Quarantine) -> WriteRequest | Outcome:
         """Takes the steps that a garbage collection makes outdated, and stages the pack. Returns
         the write to submit, or a refusal."""
         refused = await self._check_objects(push, quarantine)
@@ -431,7 +396,7 @@ class Pushes:
         push.watch.enter("queue", self._env.clock.now())
         return refused or write
 
-    async def _check_objects(self, push: _Push, quarantine: Quarantine) -> Outcome | None:
+    async def _check_objects(self, push: PushState, quarantine: Quarantine) -> Outcome | None:
         """Completes the pack, and looks for its large files. Returns a refusal, or ``None``."""
         if push.may_use_garbage:
             await self._complete(push, quarantine)
@@ -445,7 +410,7 @@ class Pushes:
         return _rejected(push.txn, {update.ref: reason for update in push.updates})
 
     async def _prepare_again(
-        self, push: _Push, quarantine: Quarantine, txn: TxnId, cause: Reason
+        self, push: PushState, quarantine: Quarantine, txn: TxnId, cause: Reason
     ) -> WriteRequest | Outcome:
         push.txn = txn
         push.watch = Stopwatch("judge", self._env.clock.now())
@@ -465,7 +430,7 @@ class Pushes:
         push.watch.enter("queue", self._env.clock.now())
         return self._write_request(push, quarantine)
 
-    async def _lacking_files(self, push: _Push, quarantine: Quarantine) -> set[Digest]:
+    async def _lacking_files(self, push: PushState, quarantine: Quarantine) -> set[Digest]:
         """Returns the push's large files that are neither in this repository nor in a related one
         the client may read (L4)."""
         name = push.request.name
@@ -483,7 +448,7 @@ class Pushes:
             are_expected=push.has_files,
         )
 
-    async def _requires_files(self, push: _Push, quarantine: Quarantine) -> bool:
+    async def _requires_files(self, push: PushState, quarantine: Quarantine) -> bool:
         name = push.request.name
         register = (await self._replicas.get(name.key)).register
         if any(file in register.files for file in push.lacking):  # it was here, and is lost
@@ -494,7 +459,7 @@ class Pushes:
         config = self._env.config
         return not await keeps_files_elsewhere(config, name, register, push.updates, quarantine)
 
-    async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
+    async def _complete(self, push: PushState, quarantine: Quarantine) -> None:
         """Extends the pack with the unreachable objects that the push needs, because a garbage
         collection would remove them (K3)."""
         replica = await self._replicas.get(push.request.name.key)
@@ -520,7 +485,7 @@ class Pushes:
             ) from error
         push.checked_against(register)
 
-    def _write_request(self, push: _Push, quarantine: Quarantine) -> WriteRequest:
+    def _write_request(self, push: PushState, quarantine: Quarantine) -> WriteRequest:
         request = Request(
             *new_header(self._env, push.pusher.actor, push.txn),
             tuple(push.updates),
@@ -537,7 +502,7 @@ class Pushes:
             request,
             push.pusher.admit,
             atomic=push.request.atomic,
-            inline_bytes=_inline_bytes(quarantine),
+            inline_bytes=inline_bytes_of(quarantine),
             after=push.deleted_at_version,
             judged_head=push.head,
             searched_to=push.request.searched_to,
@@ -551,7 +516,7 @@ class Pushes:
         )
 
     async def _stage(
-        self, push: _Push, quarantine: Quarantine, write: WriteRequest
+        self, push: PushState, quarantine: Quarantine, write: WriteRequest
     ) -> Outcome | None:
         """Returns a refusal, or ``None``."""
         if _uncarried(quarantine):
@@ -561,7 +526,7 @@ class Pushes:
         problem = await self._copy(push, quarantine)
         return aborted(self._env, push.txn, problem) if problem else None
 
-    async def _copy(self, push: _Push, quarantine: Quarantine) -> str:
+    async def _copy(self, push: PushState, quarantine: Quarantine) -> str:
         """Stages the packs on this node, and on a quorum those that the prepare cannot carry (O3).
         Returns why that has failed, or an empty string."""
         wait = push.request.wait
@@ -581,63 +546,13 @@ class Pushes:
         async with wait.interruptible("other nodes to copy its pack"):
             return await self._distributor.on_peers(register, large, progress)
 
-    async def _submit(self, push: _Push, write: WriteRequest) -> Outcome:
+    async def _submit(self, push: PushState, write: WriteRequest) -> Outcome:
         try:
             return await self._writes.submit(write)
         except Busy, AccessRefused, PackRefused:
             raise
         except NodeError as error:
             return aborted(self._env, push.txn, error.sentence)
-
-
-class Received:
-    """The examined objects of a push that a write of metadata is to bring. That write may need
-    several attempts, so the answers are remembered. Methods raise ``NodeError``."""
-
-    def __init__(
-        self, push: _Push, quarantine: Quarantine, stage: Callable[[], Awaitable[None]]
-    ) -> None:
-        self.quarantine = quarantine
-        self._push = push
-        self._stage = stage
-        self._txn = push.request.txn
-        self._is_staged = False
-        self._forks: dict[tuple[Oid, Oid], Oid | None] = {}
-        self._messages: dict[Oid, str] = {}
-
-    @property
-    def size_bytes(self) -> int:
-        return sum(map(size_of, self.quarantine.packs))
-
-    @property
-    def commits(self) -> Set[Oid]:
-        return {update.new for update in self._push.updates}
-
-    async def fork_of(self, old: Oid, new: Oid) -> Oid | None:
-        if (old, new) not in self._forks:
-            self._forks[old, new] = await self.quarantine.fork(old, new)
-        return self._forks[old, new]
-
-    async def message_of(self, commit: Oid) -> str:
-        if commit not in self._messages:
-            self._messages[commit] = await self.quarantine.message(commit)
-        return self._messages[commit]
-
-    async def staged(self, register: Register) -> Staged:
-        """Returns the packs for a write that has read this version. They are checked again if a
-        garbage collection has begun since their last check (K3, L5)."""
-        push = self._push
-        if register.deleted_at_version != push.deleted_at_version:
-            raise PackRefused("the repository was deleted meanwhile: push again")
-        is_outdated = push.marked < register.marked or push.dropped < register.dropped
-        if is_outdated or not self._is_staged:
-            push.may_use_garbage |= is_outdated
-            await self._stage()
-            self._is_staged = True
-        txn, self._txn = self._txn, None
-        packs = self.quarantine.packs
-        inline_bytes = _inline_bytes(self.quarantine)
-        return Staged(packs, inline_bytes, push.marked, push.dropped, txn, push.request.wait)
 
 
 class _Arriving(AsyncIterator[bytes]):
@@ -653,10 +568,6 @@ class _Arriving(AsyncIterator[bytes]):
         chunk = await anext(self._pack)
         self._watch.since = self._clock.now()
         return chunk
-
-
-def _inline_bytes(quarantine: Quarantine) -> int:
-    return sum(len(pack.pack) + len(pack.index) for pack in quarantine.inline)
 
 
 def _uncarried(quarantine: Quarantine) -> tuple[PackRef, ...]:
