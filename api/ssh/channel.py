@@ -2,7 +2,6 @@
 limits and messages."""
 
 import asyncio
-import os
 import socket
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import aclosing, suppress
@@ -251,7 +250,7 @@ class Channel:
             await self._write_in_thread(piece)
             return
         if isinstance(piece, Stored):
-            piece = os.pread(piece.file.fileno(), piece.size, piece.at)
+            piece = piece.read()
         await self._loop.sock_sendall(self._data, self._without_skipped(piece))
 
     async def _write_in_thread(self, piece: bytes | Stored) -> None:

@@ -6,7 +6,6 @@ Reference: gitprotocol-pack(5), "Packfile Negotiation".
 """
 
 import asyncio
-import os
 import re
 from contextlib import aclosing
 
@@ -155,5 +154,5 @@ def _bytes(piece: bytes | Stored | Waiting) -> bytes:
     if isinstance(piece, Stored):
         if piece.file.closed:
             raise TooSlow("the client read too slowly while other fetches waited for their turn")
-        return os.pread(piece.file.fileno(), piece.size, piece.at)
+        return piece.read()
     return b"" if isinstance(piece, Waiting) else piece

@@ -30,6 +30,13 @@ class Stored:
     def __len__(self) -> int:
         return self.size
 
+    def read(self) -> bytes:
+        """Copies a small piece into memory. It is in the page cache, so this does not block."""
+        content = os.pread(self.file.fileno(), self.size, self.at)
+        if self.on_read is not None:
+            self.on_read(content)
+        return content
+
 
 def read_cached(descriptor: int, size: int, at: int) -> bytearray | None:
     """Reads up to ``size`` bytes from the page cache, or returns ``None`` if that needs the disk.

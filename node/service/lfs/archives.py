@@ -9,7 +9,6 @@ The archive of a tree is rewritten here too, because git dates its members by th
 """
 
 import asyncio
-import os
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from tarfile import BLOCKSIZE, XGLTYPE, XHDTYPE, HeaderError, TarInfo
@@ -159,12 +158,7 @@ class Reader:
                 raise TooSlow(
                     "the archive was read too slowly while other downloads were waiting; try again"
                 )
-            # A stored piece is in the page cache, so reading it does not block.
-            self._held += (
-                os.pread(piece.file.fileno(), piece.size, piece.at)
-                if isinstance(piece, Stored)
-                else piece
-            )
+            self._held += piece.read() if isinstance(piece, Stored) else piece
         taken = bytes(self._held[:size])
         del self._held[:size]
         return taken

@@ -6,7 +6,7 @@ damage, but not a forgery by someone who can write to the data directory.
 
 A note is a cache: it can prove that a file is intact, but never that it is damaged. So it is not
 synced, and errors are ignored. It is renamed and deleted with its file, and releases that do not
-know it are unaffected. Call everything here in a thread; both hashes release the GIL.
+know it are unaffected. Both hashes release the GIL. Call everything but the XXH3 in a thread.
 """
 
 import os
@@ -27,6 +27,7 @@ class ChecksumPass:
 
     def __init__(self, file: LargeFile, note: bytes = b"") -> None:
         self.is_full = not note
+        self.size_bytes = 0
         self._file = file
         self._note = note
         self._sha256 = sha256()
@@ -37,6 +38,7 @@ class ChecksumPass:
         self._xxh3.update(piece)
         if self.is_full:
             self._sha256.update(piece)
+        self.size_bytes += len(piece)
 
     @property
     def checksum(self) -> bytes:

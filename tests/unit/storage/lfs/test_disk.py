@@ -31,8 +31,8 @@ def files(tmp_path: Path) -> Iterator[DiskFiles]:
 
 @pytest.fixture(params=["cached", "evicted"])
 def small_steps(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The file is read in three steps of several pieces, which are in the page cache or are not."""
-    for name, size in (("STEP_BYTES", 250_000), ("PIECE_BYTES", 30_000)):
+    """The file is read in several pieces, which are in the page cache or are not."""
+    for name, size in (("STEP_BYTES", 100_000), ("PIECE_BYTES", 30_000)):
         monkeypatch.setattr(outgoing, name, size)
     monkeypatch.setattr("node.common.net.bulk.piece_size.BYTES_MIN", 70_000)
     for module in (incoming, outgoing):
@@ -245,26 +245,44 @@ async def test_a_file_can_be_read_from_any_offset(files: DiskFiles) -> None:
 @pytest.mark.parametrize(
     "content", [bytes(8) + LOGO[8:], LOGO[:-8] + bytes(8), LOGO[:-1]], ids=["start", "end", "short"]
 )
-async def test_the_last_step_of_a_damaged_file_is_withheld(
-    files: DiskFiles, tmp_path: Path, content: bytes
+@pytest.mark.parametrize("fully", [False, True])
+@pytest.mark.parametrize("take", [as_bytes, aiter], ids=["sent", "skipped"])
+async def test_the_last_piece_of_a_damaged_file_is_withheld(
+    files: DiskFiles, tmp_path: Path, content: bytes, fully: bool, take
 ) -> None:
     await put(files)
     damage(tmp_path, content)
-    pieces = files.read(FILE, 0)
-    sent = 0
-    while sent < 500_000:
-        sent += len(await anext(pieces))
-    with pytest.raises(FileRefused):
-        await anext(pieces)
+    sizes = []
+    with pytest.raises(FileRefused):  # noqa: PT012
+        async for piece in take(files.read(FILE, 0, fully=fully)):
+            sizes.append(len(piece))
+    assert 0 < sum(sizes) < len(LOGO)
     assert [path.name for path in tmp_path.glob(".lfs/??/*")] == [f"{FILE.sha256}.damaged"]
 
 
+@pytest.mark.usefixtures("small_steps", "fully_checked")
+@pytest.mark.parametrize("fully", [False, True])
+async def test_each_byte_is_hashed_once(
+    files: DiskFiles, monkeypatch: pytest.MonkeyPatch, fully: bool
+) -> None:
+    await put(files)
+    hashed = bytearray()
+    update = checksums.ChecksumPass.update
+    monkeypatch.setattr(
+        checksums.ChecksumPass,
+        "update",
+        lambda check, piece: hashed.extend(piece) or update(check, piece),
+    )
+    assert await chunks_of(as_bytes(files.read(FILE, 0, fully=fully))) == LOGO
+    assert hashed == LOGO
+
+
 @pytest.mark.usefixtures("small_steps")
-async def test_a_reader_that_stalls_and_leaves_costs_two_steps_and_keeps_no_file_open(
+async def test_a_reader_that_stalls_and_leaves_costs_two_pieces_and_keeps_no_file_open(
     files: DiskFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await put(files)
-    ends = []
+    ends = [0]
     pread = os.pread
     monkeypatch.setattr(
         os,
@@ -272,9 +290,9 @@ async def test_a_reader_that_stalls_and_leaves_costs_two_steps_and_keeps_no_file
         lambda descriptor, size, at: ends.append(at + size) or pread(descriptor, size, at),
     )
     async with aclosing(files.read(FILE, 0)) as pieces:
-        await anext(pieces)
+        piece = await anext(pieces)
     files.close()
-    assert max(ends) == 500_000
+    assert max(ends) <= 2 * len(piece) < len(LOGO)
     assert open_files(tmp_path) == []
 
 
