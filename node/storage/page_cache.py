@@ -4,6 +4,8 @@ Nothing here makes data durable."""
 import ctypes
 import os
 
+from node.common.ports.stored import read_cached
+
 WRITE_BACK_BYTES = 4 * 1024**2
 """Write-back starts each time a growing file passes a multiple of this size."""
 LOAD_BYTES = 256 * 1024
@@ -38,12 +40,7 @@ def load(descriptor: int, at: int, size: int) -> None:
 def is_cached(descriptor: int, at: int, size: int) -> bool:
     """Whether the first, middle and last of these bytes are in the page cache.
     False if the system cannot tell."""
-    if not hasattr(os, "RWF_NOWAIT"):  # conda-forge's Python is built without preadv2
-        return False
-    places = (at, at + size // 2, at + size - 1)
     try:
-        return all(
-            os.preadv(descriptor, [bytearray(1)], place, os.RWF_NOWAIT) == 1 for place in places
-        )
-    except OSError:
+        return all(read_cached(descriptor, 1, each) for each in (at, at + size // 2, at + size - 1))
+    except NotImplementedError:
         return False

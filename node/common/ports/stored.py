@@ -2,6 +2,7 @@
 memory."""
 
 import asyncio
+import ctypes
 import errno
 import os
 from collections.abc import AsyncGenerator, Callable
@@ -11,6 +12,10 @@ from typing import IO
 
 COPIED_BYTES = 256 * 1024
 """How much of a ``Stored`` piece is copied into memory at a time."""
+
+_RWF_NOWAIT = 8
+_preadv2 = getattr(ctypes.CDLL(None, use_errno=True), "preadv2", None)
+"""Some builds of Python, such as conda-forge's, cannot pass a flag to ``os.preadv``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,19 +43,23 @@ class Stored:
         return content
 
 
+class _Buffer(ctypes.Structure):
+    """C's ``struct iovec``."""
+
+    _fields_ = (("start", ctypes.c_void_p), ("size", ctypes.c_size_t))
+
+
 def read_cached(descriptor: int, size: int, at: int) -> bytearray | None:
     """Reads up to ``size`` bytes from the page cache, or returns ``None`` if that needs the disk.
     Raises ``NotImplementedError`` if the system cannot tell."""
-    if not hasattr(os, "RWF_NOWAIT"):  # conda-forge's Python is built without preadv2
+    if _preadv2 is None:
         raise NotImplementedError
     content = bytearray(size)
-    try:
-        found = os.preadv(descriptor, [content], at, os.RWF_NOWAIT)
-    except OSError as error:
-        if error.errno in (errno.EOPNOTSUPP, errno.ENOSYS):
-            raise NotImplementedError from error
-        return None
-    del content[found:]
+    buffer = _Buffer(ctypes.addressof(ctypes.c_char.from_buffer(content)), size)
+    found = _preadv2(descriptor, ctypes.byref(buffer), 1, ctypes.c_long(at), _RWF_NOWAIT)
+    if found < 0 and ctypes.get_errno() in (errno.EOPNOTSUPP, errno.ENOSYS):
+        raise NotImplementedError
+    del content[max(found, 0) :]
     return content or None
 
 

@@ -2,6 +2,8 @@
 They must arrive complete, in order, at the client's pace."""
 
 import asyncio
+import ctypes
+import errno
 import os
 import socket
 import tempfile
@@ -16,6 +18,7 @@ import pytest
 from api.streams import ByteStream
 from node.common.net.bulk import file_range
 from node.common.net.bulk import threads as transfer_threads
+from node.common.ports import stored
 from node.common.ports.stored import Stored, as_bytes
 from node.storage.git.read.spool import DiskSpool
 from node.storage.threads import Threads
@@ -169,25 +172,34 @@ async def test_data_that_is_not_in_the_page_cache_is_read_on_a_thread(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def on_disk(*_: object) -> int:
-        raise BlockingIOError
+        ctypes.set_errno(errno.EAGAIN)
+        return -1
 
     threads = Threads(1)
     spool = DiskSpool(tmp_path, threads)
     await spool.append(b"one two ")
     await spool.append(b"three")
-    monkeypatch.delattr(os, "RWF_NOWAIT", raising=False)
+    monkeypatch.setattr(stored, "_preadv2", None)
     assert await spool.read(4, 6) == b"two th"
-    monkeypatch.setattr(os, "RWF_NOWAIT", 8, raising=False)
-    monkeypatch.setattr(os, "preadv", lambda *_: 1)
+    monkeypatch.setattr(stored, "_preadv2", lambda *_: 1)
     part = await spool.read(4, 6)
     assert isinstance(part, Stored)
     assert os.pread(part.file.fileno(), len(part), part.at) == b"two th"
     assert part.at == 4
-    monkeypatch.setattr(os, "preadv", on_disk)
+    monkeypatch.setattr(stored, "_preadv2", on_disk)
     assert await spool.read(4, 6) == b"two th"
     spool.close()
     assert part.file.closed
     threads.close()
+
+
+def test_a_read_from_the_page_cache_returns_what_the_file_has() -> None:
+    """It reads this source, because a file system in memory cannot tell what it has cached."""
+    with Path(__file__).open("rb") as source:
+        content = source.read()
+        assert stored.read_cached(source.fileno(), 5, 3) == content[3:8]
+        assert stored.read_cached(source.fileno(), 5, len(content) - 2) == content[-2:]
+        assert stored.read_cached(source.fileno(), 5, len(content)) is None
 
 
 @pytest.fixture
@@ -197,13 +209,13 @@ def slow_disk(monkeypatch: pytest.MonkeyPatch, file: IO[bytes]) -> Iterator[Any]
     go_on = threading.Event()
     inode = os.fstat(file.fileno()).st_ino
     pread = os.pread
+    preadv2 = stored._preadv2
 
-    def cached(descriptor: int, buffers: list[bytearray], at: int, flags: int) -> int:
+    def cached(descriptor, buffer, count, at, _flags):
         if os.fstat(descriptor).st_ino == inode:
-            raise BlockingIOError
-        content = pread(descriptor, len(buffers[0]), at)
-        buffers[0][: len(content)] = content
-        return len(content)
+            ctypes.set_errno(errno.EAGAIN)
+            return -1
+        return preadv2(descriptor, buffer, count, at, 0)
 
     def from_disk(descriptor: int, size: int, at: int) -> bytes:
         if os.fstat(descriptor).st_ino == inode:
@@ -211,8 +223,7 @@ def slow_disk(monkeypatch: pytest.MonkeyPatch, file: IO[bytes]) -> Iterator[Any]
             assert go_on.wait(30)
         return pread(descriptor, size, at)
 
-    monkeypatch.setattr(os, "RWF_NOWAIT", 8, raising=False)
-    monkeypatch.setattr(os, "preadv", cached)
+    monkeypatch.setattr(stored, "_preadv2", cached)
     monkeypatch.setattr(os, "pread", from_disk)
     monkeypatch.setattr(file_range, "FRESH_S", 0)
     yield waits, go_on
@@ -265,7 +276,7 @@ async def test_a_spool_that_is_closed_during_a_read_yields_no_bytes_of_another_f
     threads = Threads(1)
     spool = DiskSpool(tmp_path, threads)
     await spool.append(b"ours")
-    monkeypatch.delattr(os, "RWF_NOWAIT", raising=False)
+    monkeypatch.setattr(stored, "_preadv2", None)
     go_on = threading.Event()
     threads.submit(go_on.wait, 30)
     reading = asyncio.create_task(spool.read(0, 4))
