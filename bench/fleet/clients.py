@@ -25,7 +25,7 @@ _IF_REFUSED = urllib3.Retry(
     ATTEMPTS_MAX,
     read=False,
     allowed_methods=None,
-    status_forcelist=(429, 503),
+    status_forcelist=(202, 429, 503),  # 202 leaves the outcome unknown
     backoff_factor=0.5,
     backoff_max=5,
 )
