@@ -128,14 +128,16 @@ def obsolete_candidates(register: Register, before: Pull | None, pull: Pull) -> 
     former = [each.candidate for each in pull.departures[-1:]]
     if before and before.intent:
         former.append(before.intent.candidate)
-    present = pull.intent.candidate.branch if pull.intent and pull.intent.candidate else ""
-    ended = [each for each in former if each and each.branch != present]
+    present = pull.intent.candidate if pull.intent else None
+    ended = [each for each in former if each and not (present and each.branch == present.branch)]
     refs = {
         branch_ref(each.branch)
         for each in ended
         if _tips(register, [branch_ref(each.branch)]) == [each.commit]
     }
-    markers = {ref for ref in map(_marker_of, ended) if ref and ref in register.refs}
+    # Candidates for two bases with the same tip have the same marker.
+    unused = set(map(_marker_of, ended)) - {_marker_of(present)}
+    markers = {ref for ref in unused if ref and ref in register.refs}
     return [RefUpdate(ref, register.refs[ref].oid, ZERO_OID) for ref in (*refs, *markers)]
 
 

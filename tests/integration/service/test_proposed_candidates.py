@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from node.protocol.model.metadata_refs import CANDIDATE_MARKERS_PREFIX
 from tests.support.asgi import ask
 from tests.support.cluster.harness import free_port_range, git
 from tests.support.github import WEB, Api
@@ -115,6 +116,35 @@ async def test_a_candidate_stays_withheld_after_the_proposal_before_it_has_left(
         guest = await t.site.service.access.credential("")
         withheld = await t.site.service.published.withheld_refs(replace(register, refs=refs), guest)
         assert withheld == {f"refs/heads/{behind.branch}"}
+
+
+async def test_a_candidate_stays_withheld_in_the_queue_of_another_base_with_the_same_tip(tmp_path):
+    async with team(tmp_path) as t:
+        await t.branch("develop")
+        rules = {"refs/heads/main": STRICT, "refs/heads/develop": STRICT}
+        await t.site.edit({WEB: {"public": True, "protect": rules}})
+        queue = Queue(t)
+        assert not await propose(t.rita, "topic", PROPOSED)
+        head = (await t.rita.get("pulls/1"))["head"]["sha"]
+        await queue.report(head)
+
+        async def enqueue():
+            await t.bob("PUT", "pulls/1/release", {"sha": head})
+            for reviewer in (t.carol, t.dave):
+                await t.review(1, by=reviewer)
+            await queue.ask(1, "merge")
+            return await queue.candidate(1)
+
+        await enqueue()
+        await queue.cancel(1)
+        await t.bob("PATCH", "pulls/1", {"base": "develop"})
+        candidate = await enqueue()
+        await t.bob("POST", "issues/1/comments", {"body": "Now it is in the right queue."}, 201)
+        assert not await fetches(Api(t.site), candidate.commit)
+
+        await queue.report(candidate.commit)
+        await queue.landed(1)
+        assert not [ref for ref in (await queue.register()).refs if CANDIDATE_MARKERS_PREFIX in ref]
 
 
 @pytest.mark.long
