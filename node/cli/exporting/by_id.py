@@ -61,7 +61,8 @@ def export_by_id(
         reporter.warning(
             f"--id leaves out the notes and file names of releases; their files are in {target}/lfs"
         )
-    if f"{PULLS_PREFIX}counter" in register.refs:
+    # A sweep or an import may have written the counter alone.
+    if any(f"{PULLS_PREFIX}{state}" in register.refs.folders for state in ("open", "closed")):
         reporter.warning(
             "--id leaves out pull requests; to save them, undelete or recover it first"
         )

@@ -208,6 +208,24 @@ async def test_an_admin_removes_a_secret_from_the_pull_requests_that_have_it(tmp
         assert "7 digits" in (await shell.run(f"repo sweep {WEB} --commit main", code=2)).err
 
 
+async def test_an_export_after_a_sweep_warns_only_of_pull_requests_that_exist(tmp_path, capsys):
+    async with team(tmp_path, **SOON) as t, terminal(t.site, capsys) as shell:
+
+        async def warns(folder):
+            printed = await shell.run(f"repo export --id {WEB} {tmp_path / folder}")
+            return "leaves out pull requests" in printed.err
+
+        await t.branch("leak")
+        secret = await t.write("leak", "key", "secret\n")
+        await t.bob("DELETE", "git/refs/heads/leak")
+        await shell.run(f"repo sweep {WEB} --commit {secret} --yes")
+        assert not await warns("none.git")
+        await t.propose("topic")
+        assert await warns("open.git")
+        await t.land(1)
+        assert await warns("merged.git")
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(("method", "named"), [("squash", "landed"), ("rebase", "head")])
 async def test_a_secret_goes_with_the_copy_that_a_merge_has_made(tmp_path, capsys, method, named):
