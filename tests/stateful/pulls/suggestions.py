@@ -73,7 +73,8 @@ class Suggestions:
         request = s.request
         head = s.tips[1]
         _, path = thread.subject
-        content = text + s.git.read(head, path).partition("\n")[2]
+        _, line_end, rest = s.git.read(head, path).partition("\n")
+        content = text.removesuffix("\n") + line_end + rest
         mode = s.git.files(head)[path][0][-3:]
         expected = s.git.commit([head], files={path: content}, mode=mode)
         may = s.model.may_push(person, request.head, expected)
