@@ -63,6 +63,8 @@ class Recording(NamedTuple):
 def recordings(checkout: Path) -> Iterator[Recording]:
     """An exchange is ten lines, of which the first is the scheme."""
     for file in sorted((checkout / "tests/ReplayData").glob("*.txt")):
+        if file.name.startswith("BadAttributes."):  # PyGithub has put wrong values into these
+            continue
         lines = file.read_text(errors="replace").split("\n")
         for at, line in enumerate(lines[:-9]):
             if line in ("http", "https") and lines[at + 7].isdecimal():
