@@ -179,10 +179,10 @@ def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
         if missing:
             reason = missing if for_guest else "; ".join([missing, *ignored.values()])
             lacking.append(Unmet(Requirement.APPROVALS, reason, missing))
+        elif _relies_on_suspect(access, who, facts, rule, approvers, method):
+            lacking.append(Unmet(Requirement.APPROVALS, _UNMAPPED))
         if rule.protection.code_owners and without_owners:
             lacking.append(without_owners)
-        if not lacking and _relies_on_suspect(access, who, facts, rule, approvers, method):
-            lacking.append(Unmet(Requirement.APPROVALS, _UNMAPPED))
         if lacking and lists_client(access, who, has, rule.protection.skip_review):
             is_exempt = True
         else:

@@ -243,8 +243,10 @@ async def test_an_unmapped_author_cannot_be_the_only_code_owner_who_approves(t, 
     await t.write("main", "CODEOWNERS", "* @carol @dave\n")
     await t.protect(approvals=1, code_owners=True)
     await old.send(old.pull(1, author=GONE))
-    await t.review(1)
     await t.review(1, by=t.bob)
+    unmet = (await t.carol.get("pulls/1"))["unmet_requirements"]
+    assert [each["kind"] for each in unmet] == ["approvals", "owners"]
+    await t.review(1)
     await t.carol("PUT", "pulls/1/merge", {}, 405)
     await t.review(1, by=t.dave)
     await t.carol("PUT", "pulls/1/merge", {})
