@@ -203,6 +203,7 @@ class SweepState(TypedDict):
     removed_commits: NotRequired[
         Annotated[
             list[str],
+            Default([]),
             "The commits that sweeps have removed by ID, and that imports leave out. "
             "Absent if there are none, or if the caller may not write.",
         ]

@@ -229,7 +229,7 @@ class FakeService:
     names = forks = edits = access_log = repeats = status
     former_count = 0
 
-    last_uses = sweeps = status
+    last_uses = sweeps = published = status
     backups = FakeBackups()
     owners = FakeOwners()
     search = FakeSearch()
@@ -250,6 +250,12 @@ class FakeService:
 
     def advertised(self, register, by):
         pass
+
+    async def unadvertised_refs(self, register, by, prefixes):
+        return set()
+
+    async def withheld_refs(self, register, by):
+        return set()
 
     async def trash(self, by, after, limit, owner=""):
         return []
