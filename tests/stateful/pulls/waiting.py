@@ -19,7 +19,9 @@ from tests.support.waiting import until
 
 SHARE = 0.15
 """How often the check follows a step."""
+TRIES = 10
 
+_INCOMPLETE = "pull requests may be missing"
 _NAMED = re.compile(r"Waiting for (\S+?) ?: ")
 
 
@@ -49,7 +51,12 @@ class Waiting:
         s.counts["waiting: checked"] += 1
 
     async def _list_of(self, name):
-        page = await visit(self.s.team, name, "/-/pulls")
+        """On a busy machine, the page may say that it is incomplete, and offer another try."""
+        for _ in range(TRIES):
+            page = await visit(self.s.team, name, "/-/pulls")
+            if _INCOMPLETE not in page.words:
+                break
+        require(_INCOMPLETE not in page.words, f"the list of {name} becomes complete")
         waiting = page.html.partition('id="own"')[0]
         return set(map(int, re.findall(rf'href="/{WEB}/pull/(\d+)"', waiting)))
 
