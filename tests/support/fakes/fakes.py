@@ -21,7 +21,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import AbstractAsyncContextManager, aclosing, nullcontext
+from contextlib import AbstractAsyncContextManager, aclosing, nullcontext, suppress
 from dataclasses import dataclass, field
 from hashlib import sha256
 from io import BytesIO
@@ -96,7 +96,10 @@ class LoopClock:
     """The offset of this machine's wall clock."""
 
     def now(self) -> float:
-        return asyncio.get_running_loop().time()
+        """A thread, such as one that renders a long page, gets the latest reading."""
+        with suppress(RuntimeError):
+            self._latest = asyncio.get_running_loop().time()
+        return self._latest
 
     def wall_ms(self) -> int:
         return 1_700_000_000_000 + int(self.now() * 1000) + self.ahead_ms
